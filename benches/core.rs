@@ -1,4 +1,5 @@
-//! What the core and the store cost by themselves: nanoseconds of one thread an operation, nothing around them.
+//! What the core and the store cost by themselves: nanoseconds of one thread an operation, nothing around
+//! them.
 //!
 //! `cargo bench --bench core [-- --json]`
 
@@ -162,7 +163,8 @@ impl Grid {
 }
 
 impl Grid {
-    /// How long each shard of the plain map is locked by a scan, at most: as long as the copy of its handles takes.
+    /// How long each shard of the plain map is locked by a scan, at most: as long as the copy of its handles
+    /// takes.
     fn holds(&self) -> Vec<u64> {
         let mut holds = Vec::new();
         for reader in self.cores.iter().map(Core::reader) {

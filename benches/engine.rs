@@ -2,8 +2,8 @@
 //!
 //! `cargo bench --bench engine [-- --json]`
 //!
-//! Each line is a model of one operator, run operator by operator on the backends `native` and `ndarray`: first the operators
-//! of models over tables, then those of images.
+//! Each line is a model of one operator, run operator by operator on the backends `native` and `ndarray`:
+//! first the operators of models over tables, then those of images.
 
 #[path = "harness/arguments.rs"]
 mod arguments;

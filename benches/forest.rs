@@ -2,9 +2,10 @@
 //!
 //! `cargo bench --bench forest [-- --json]`
 //!
-//! Tried and dropped: 4 and 16 lanes instead of 8 (1.0x to 1.4x slower on 100 x 6); all splits of a small tree compared at once
-//! in registers of 256 bits (0.9x to 2.5x as fast, with a second kernel to keep; of 512 bits it is 1.8x to 4x, and there); the
-//! upper five levels of larger trees compared so, and the rest descended (0.95x).
+//! Tried and dropped: 4 and 16 lanes instead of 8 (1.0x to 1.4x slower on 100 x 6); all splits of a small
+//! tree compared at once in registers of 256 bits (0.9x to 2.5x as fast, with a second kernel to keep; of 512
+//! bits it is 1.8x to 4x, and there); the upper five levels of larger trees compared so, and the rest
+//! descended (0.95x).
 
 #[path = "harness/arguments.rs"]
 mod arguments;

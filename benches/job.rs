@@ -1,9 +1,9 @@
-//! A million stored payments scored: by a job of ours, and by a script that pulls them from Redis, runs them through ONNX
-//! Runtime in batches and writes the scores back.
+//! A million stored payments scored: by a job of ours, and by a script that pulls them from Redis, runs them
+//! through ONNX Runtime in batches and writes the scores back.
 //!
-//! Three nodes, each row with a backup that acknowledges its score, stand beside a Redis with a replica that the script
-//! waits for; one node alone beside a Redis alone. Redis keeps a payment as a hash with a field a feature, as most teams
-//! would, and as one field of packed bytes, the least that it can be asked for.
+//! Three nodes, each row with a backup that acknowledges its score, stand beside a Redis with a replica that
+//! the script waits for; one node alone beside a Redis alone. Redis keeps a payment as a hash with a field a
+//! feature, as most teams would, and as one field of packed bytes, the least that it can be asked for.
 
 mod harness;
 

@@ -1,8 +1,8 @@
 //! Memory an entry takes beyond its key and value, at eight sizes across one doubling, beside Redis.
 //!
-//! It is what the process holds after so many entries, less what it held before, less keys and values. What a node keeps of
-//! recent changes, for subscriptions that resume, is bounded and does not grow with the map: it is measured apart, by a
-//! second node with the default settings.
+//! It is what the process holds after so many entries, less what it held before, less keys and values. What a
+//! node keeps of recent changes, for subscriptions that resume, is bounded and does not grow with the map: it
+//! is measured apart, by a second node with the default settings.
 
 mod harness;
 

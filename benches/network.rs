@@ -1,8 +1,9 @@
 //! The engine's side of `benches/networks.py`, which starts it and reads its CPU time.
 //!
-//! It loads the model file that its first argument names, on the backend that the second names. For each line `CALLS DIRECTORY` of
-//! its input, it runs the golden sample in that directory so many times, and prints one line of JSON: the largest difference from
-//! the sample's outputs, and the microseconds of each operator. The time of a step is its median, which leaves out preemption.
+//! It loads the model file that its first argument names, on the backend that the second names. For each line
+//! `CALLS DIRECTORY` of its input, it runs the golden sample in that directory so many times, and prints one
+//! line of JSON: the largest difference from the sample's outputs, and the microseconds of each operator. The
+//! time of a step is its median, which leaves out preemption.
 
 use std::collections::BTreeMap;
 use std::path::Path;

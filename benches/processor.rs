@@ -1,5 +1,5 @@
-//! Entry processors on one node: a counter beside SQL `SET`, Hazelcast's entry processor and a script on Redis; update jobs; and
-//! the effect of faulty modules on other clients.
+//! Entry processors on one node: a counter beside SQL `SET`, Hazelcast's entry processor and a script on
+//! Redis; update jobs; and the effect of faulty modules on other clients.
 
 #![allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
@@ -148,7 +148,8 @@ fn evalsha(redis: &Server, load: Load) -> f64 {
     outcome.ops_per_s
 }
 
-/// The p99 of the worst of four clients of the counter, in milliseconds, while so many callers use a faulty module on other keys.
+/// The p99 of the worst of four clients of the counter, in milliseconds, while so many callers use a faulty
+/// module on other keys.
 async fn p99_beside(node: &Server, body: &str, callers: usize) -> f64 {
     let module = bytes::Bytes::from(
         wat::parse_str(format!(

@@ -1,8 +1,10 @@
-//! Card payments written, scored and acknowledged by two copies: one by one from 50 callers, and in batches of 64.
+//! Card payments written, scored and acknowledged by two copies: one by one from 50 callers, and in batches
+//! of 64.
 //!
-//! Ours: `embergrid bench score` against three `embergrid node`s, each in its own process, with one backup a partition and
-//! no acknowledgement before both copies have row and score. The rival: a Redis with a replica, and in one process an
-//! asynchronous Rust client and ONNX Runtime; a write counts when `WAIT 1` says that the replica has it.
+//! Ours: `embergrid bench score` against three `embergrid node`s, each in its own process, with one backup a
+//! partition and no acknowledgement before both copies have row and score. The rival: a Redis with a replica,
+//! and in one process an asynchronous Rust client and ONNX Runtime; a write counts when `WAIT 1` says that
+//! the replica has it.
 //!
 //! ```sh
 //! python3 -m venv rivals && rivals/bin/pip install -r benches/rivals/requirements.txt    # and redis-server 7

@@ -1,8 +1,8 @@
 //! Card payments written and scored: one by one and in batches of 64, from 1 and 50 callers.
 //!
-//! Ours: `embergrid bench score` against `embergrid node`, each in its own process. The rivals keep features and score in
-//! a hash of Redis and score with ONNX Runtime in the client's process: Python (redis-py), and with the feature `rivals`
-//! an asynchronous Rust client that pipelines across its callers.
+//! Ours: `embergrid bench score` against `embergrid node`, each in its own process. The rivals keep features
+//! and score in a hash of Redis and score with ONNX Runtime in the client's process: Python (redis-py), and
+//! with the feature `rivals` an asynchronous Rust client that pipelines across its callers.
 
 mod harness;
 #[cfg(feature = "rivals")]

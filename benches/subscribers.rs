@@ -1,7 +1,9 @@
-//! Writes beside 1,000 subscribers that each follow the orders of one shop, against the same writes without subscribers.
+//! Writes beside 1,000 subscribers that each follow the orders of one shop, against the same writes without
+//! subscribers.
 //!
-//! With 1,000 shops every write is also an event, so the figure includes its delivery, and the subscribers' own work in this
-//! process. With 100,000 shops one write in a hundred is, so the figure shows what subscribers cost the writes that do not concern them.
+//! With 1,000 shops every write is also an event, so the figure includes its delivery, and the subscribers'
+//! own work in this process. With 100,000 shops one write in a hundred is, so the figure shows what
+//! subscribers cost the writes that do not concern them.
 
 mod harness;
 
@@ -25,7 +27,8 @@ use harness::{
 const SUBSCRIBERS: u64 = 1_000;
 /// The subscribers share this many connections.
 const CLIENTS: u64 = 10;
-/// The orders that are written over and over. It is a multiple of both numbers of shops, so that an order keeps its shop.
+/// The orders that are written over and over. It is a multiple of both numbers of shops, so that an order
+/// keeps its shop.
 const ORDERS: u64 = 100_000;
 const CALLERS: usize = 50;
 const SCHEMA: &str = "format = 1\nmap = 'orders'\nkey = { name = 'id', type = 'i64' }
@@ -83,7 +86,8 @@ async fn orders(address: &str) -> Map {
     client.map("orders").await.expect("the map exists")
 }
 
-/// Writes orders one by one, from all callers. Returns the rows per second, and the 99th percentile in microseconds.
+/// Writes orders one by one, from all callers. Returns the rows per second, and the 99th percentile in
+/// microseconds.
 fn write(addresses: &[String], shops: u64, requests: u64) -> Vec<f64> {
     let outcome = on_one_thread(async {
         let map = orders(&addresses[0]).await;
@@ -99,8 +103,8 @@ fn write(addresses: &[String], shops: u64, requests: u64) -> Vec<f64> {
     vec![outcome.ops_per_s, outcome.p99_us]
 }
 
-/// Returns the figures of [`write`], the delay of the last event, and the longest write while the subscriptions open, both in
-/// milliseconds.
+/// Returns the figures of [`write`], the delay of the last event, and the longest write while the
+/// subscriptions open, both in milliseconds.
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn write_beside_subscribers(addresses: &[String], shops: u64, requests: u64) -> Vec<f64> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -121,7 +125,8 @@ fn write_beside_subscribers(addresses: &[String], shops: u64, requests: u64) -> 
     figures
 }
 
-/// Opens all subscriptions at once, and leaves them counting their events. Returns the longest write of a single caller meanwhile.
+/// Opens all subscriptions at once, and leaves them counting their events. Returns the longest write of a
+/// single caller meanwhile.
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn subscribe_all(runtime: &Runtime, addresses: &[String], events: &Arc<AtomicU64>) -> Duration {
     let mut opening = JoinSet::new();

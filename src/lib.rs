@@ -4,8 +4,9 @@
 //!
 //! # Layers
 //!
-//! Each layer is a crate under `src/`, and uses only those listed before it. A PURE module performs no I/O and reads no clock.
-//! `base` re-exports `types`, and `core` re-exports `catalog` and the modules of `definitions`.
+//! Each layer is a crate under `src/`, and uses only those listed before it. A PURE module performs no I/O
+//! and reads no clock. `base` re-exports `types`, and `core` re-exports `catalog` and the modules of
+//! `definitions`.
 //!
 //! | layer | module | what it is | may import |
 //! |---|---|---|---|

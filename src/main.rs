@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use embergrid_cli::Cli;
 
-// Under many writers the system's allocator takes a sixth of the throughput, and more memory the longer rows are overwritten.
+// Under many writers the system's allocator takes a sixth of the throughput, and more memory the longer rows
+// are overwritten.
 #[cfg(not(feature = "jemalloc"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -33,8 +34,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Has everything that does not use [`ALLOCATOR`] share one arena of glibc's. It is little, and an arena for each thread would take
-/// 64 MiB of address space, which `ulimit -v` may limit.
+/// Has everything that does not use [`ALLOCATOR`] share one arena of glibc's. It is little, and an arena for
+/// each thread would take 64 MiB of address space, which `ulimit -v` may limit.
 fn share_one_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: this sets a number in the allocator, while there is one thread.
@@ -44,8 +45,8 @@ fn share_one_arena() {
     }
 }
 
-/// Returns freed memory to the system, as jemalloc's background threads do. mimalloc does so only while more is being freed, so a
-/// node that queries had taken to its limit would stay there, and refuse writes.
+/// Returns freed memory to the system, as jemalloc's background threads do. mimalloc does so only while more
+/// is being freed, so a node that queries had taken to its limit would stay there, and refuse writes.
 #[cfg(not(feature = "jemalloc"))]
 fn purge_in_background() {
     use std::{thread, time::Duration};

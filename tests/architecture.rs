@@ -38,10 +38,12 @@ const CLOCKS: &[&str] =
 /// The one file that may read the clock without saying why.
 const CLOCK: &str = "src/node/runtime/clock.rs";
 
-/// Modules at the edge, which may read tokio's clock (a test can hold it still), or another where an `allow` states its reason.
+/// Modules at the edge, which may read tokio's clock (a test can hold it still), or another where an `allow`
+/// states its reason.
 const EDGE: &[&str] = &["cli", "client", "net"];
 
-/// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports, and by connectors.
+/// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports, and by
+/// connectors.
 const FENCED: &[(&str, &[&str])] = &[
     ("axum::", &["server"]),
     ("bincode::", &["types", "storage"]),
@@ -169,7 +171,8 @@ fn module_at(modules: &BTreeMap<String, Module>, path: &str) -> String {
     module_of(modules, first, second)
 }
 
-/// The crate and the first segment behind it of every path into a crate of the workspace, groups in braces included.
+/// The crate and the first segment behind it of every path into a crate of the workspace, groups in braces
+/// included.
 fn imported(code: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("crate::") {
@@ -346,7 +349,8 @@ fn fenced_crates_stay_in_their_module() {
     report(&findings);
 }
 
-/// Protocols and the command line are adapters over the service, which a connector must be able to use without them.
+/// Protocols and the command line are adapters over the service, which a connector must be able to use
+/// without them.
 #[test]
 fn the_service_names_no_protocol() {
     const ADAPTERS: &[&str] = &["axum", "clap", "http", "http_body", "hyper", "tonic"];

@@ -75,7 +75,8 @@ impl<'a> Grid<'a> {
 }
 
 impl PaymentMap<'_> {
-    /// Runs `map load --history`, which returns once the rows are replayed and scored. It reads no context, and is one call.
+    /// Runs `map load --history`, which returns once the rows are replayed and scored. It reads no context,
+    /// and is one call.
     #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
     pub(crate) fn load_history(&self, payments: &[Payment]) -> Run {
         let Grid { nodes, samples, .. } = self.grid;

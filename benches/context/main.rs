@@ -1,6 +1,8 @@
-//! The cost of `[context]`: scored writes that also read the windows of a merchant and a device, and look up a customer.
+//! The cost of `[context]`: scored writes that also read the windows of a merchant and a device, and look up
+//! a customer.
 //!
-//! The cases are [`cost`], [`hot`], [`history`] and, with the feature `rivals`, `redis`. All run unless some are named.
+//! The cases are [`cost`], [`hot`], [`history`] and, with the feature `rivals`, `redis`. All run unless some
+//! are named.
 //!
 //! ```sh
 //! cargo bench --bench context -- cost hot --deadline-ms 50 --markdown
@@ -47,7 +49,8 @@ const BATCHES: Load = Load { callers: 50, batch: 64, requests: 64_000 };
 /// The command line, and the samples of payments.
 struct Bench {
     cases: Vec<Case>,
-    /// The `deadline_ms` of the context. The default is longer than a map's, because the callers saturate the nodes.
+    /// The `deadline_ms` of the context. The default is longer than a map's, because the callers saturate the
+    /// nodes.
     deadline_ms: u64,
     /// The arguments of every bench, here with three rounds by default.
     shared: Arguments,
@@ -145,7 +148,8 @@ fn hot(bench: &Bench, report: &mut Report) {
     bench.compare_variants(report, "hot merchant / context", [Variant::Hot, Variant::Context]);
 }
 
-/// A history load with its replay and its scores, against live batches of the same payments. Each run has a new map.
+/// A history load with its replay and its scores, against live batches of the same payments. Each run has a
+/// new map.
 fn history(bench: &Bench, report: &mut Report) {
     let grid = bench.grid(3);
     let load = bench.scaled(BATCHES);

@@ -48,7 +48,8 @@ pub(crate) enum Figure {
     Latency,
 }
 
-/// Runs ours and the rival in alternating rounds. Prints every run, and reports the medians and the worst share of missed reads.
+/// Runs ours and the rival in alternating rounds. Prints every run, and reports the medians and the worst
+/// share of missed reads.
 pub(crate) fn compare(
     report: &mut Report,
     name: &str,

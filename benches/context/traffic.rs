@@ -1,4 +1,5 @@
-//! The payments of the `rolling` bench, spread over many merchants and devices, and the context that they read.
+//! The payments of the `rolling` bench, spread over many merchants and devices, and the context that they
+//! read.
 
 use std::fmt::Write;
 
@@ -10,7 +11,8 @@ use crate::cards::{self, Cards, Payment, Samples};
 pub(crate) const CARDS: u64 = 20_000;
 const MERCHANTS: i32 = 10_000;
 
-/// Inputs of the model, and the context columns that they are bound to. The model was not trained on these, which costs no time.
+/// Inputs of the model, and the context columns that they are bound to. The model was not trained on these,
+/// which costs no time.
 pub(crate) const INPUTS: [(&str, &str); 3] = [
     ("distance_from_last", "merchant_count_24h"),
     ("devices_7d", "device_count_24h"),
@@ -31,7 +33,8 @@ pub(crate) enum Variant {
 impl Variant {
     /// The rest of a schema file that ends within `[rolling]`.
     ///
-    /// The payments in flight span up to three hours, so the default lateness would make some of them miss their reads.
+    /// The payments in flight span up to three hours, so the default lateness would make some of them miss
+    /// their reads.
     pub(crate) fn definition(self, deadline_ms: u64) -> String {
         const LATENESS: &str = "lateness = '12h'";
         let distinct = match self {
@@ -65,7 +68,8 @@ impl Variant {
         )
     }
 
-    /// Further lines under `[features]` of the binding. Without context, the model reads as many columns of the payment.
+    /// Further lines under `[features]` of the binding. Without context, the model reads as many columns of
+    /// the payment.
     pub(crate) fn bound_inputs(self) -> String {
         let inputs = INPUTS.iter().filter(|_| self != Self::Plain);
         inputs.map(|(input, column)| format!("{input} = '{column}'")).collect::<Vec<_>>().join("\n")
@@ -88,7 +92,8 @@ impl<'a> Traffic<'a> {
         self.cards.payments_in(days)
     }
 
-    /// The next payments. All [`Cards`] share their usual merchants and devices, so here each card gets its own.
+    /// The next payments. All [`Cards`] share their usual merchants and devices, so here each card gets its
+    /// own.
     pub(crate) fn take(&mut self, count: usize) -> Vec<Payment> {
         let spread = |mut payment: Payment| {
             let card: i32 = payment.card.trim_start_matches("card-").parse().expect("a number");

@@ -34,7 +34,8 @@ impl Cluster {
         connect(&self.nodes).await
     }
 
-    /// Returns the first status of which `is_so` is true; with what is said of each partition, if that is asked for.
+    /// Returns the first status of which `is_so` is true; with what is said of each partition, if that is
+    /// asked for.
     pub(crate) fn wait_for(
         &self,
         what: &str,

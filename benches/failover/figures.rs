@@ -14,7 +14,8 @@ pub(crate) struct Kill {
     pub(crate) wait_at_return: Duration,
 }
 
-/// Adds the percentiles: of all kills, and apart of those that hit the control leader and of those that did not.
+/// Adds the percentiles: of all kills, and apart of those that hit the control leader and of those that did
+/// not.
 pub(crate) fn add(report: &mut Report, kills: &[Kill]) {
     let waits = |is_in: fn(&Kill) -> bool| -> Vec<Duration> {
         kills.iter().filter(|kill| is_in(kill)).map(|kill| kill.wait).collect()

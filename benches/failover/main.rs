@@ -1,18 +1,22 @@
-//! A node is killed while callers write to every partition: how long until all of them are acknowledged again?
+//! A node is killed while callers write to every partition: how long until all of them are acknowledged
+//! again?
 //!
-//! Three `embergrid node`s with the default settings (one backup a partition, `failure_timeout_ms` of 500), each a process
-//! with a data folder, on this machine. One caller a partition writes scored payments to a key of its own through one
-//! client that knows all three addresses, 50 ms after each acknowledgement the next. A round: SIGKILL to a node that leads
-//! partitions; when every caller has had a write acknowledged that began after the kill, and a second more, the node is
-//! started again; when the cluster is healthy, the next round begins. Every third kill, and each where nobody else leads partitions, hits the leader of
-//! the control group.
+//! Three `embergrid node`s with the default settings (one backup a partition, `failure_timeout_ms` of 500),
+//! each a process with a data folder, on this machine. One caller a partition writes scored payments to a key
+//! of its own through one client that knows all three addresses, 50 ms after each acknowledgement the next. A
+//! round: SIGKILL to a node that leads partitions; when every caller has had a write acknowledged that began
+//! after the kill, and a second more, the node is started again; when the cluster is healthy, the next round
+//! begins. Every third kill, and each where nobody else leads partitions, hits the leader of the control
+//! group.
 //!
-//! The figure of a kill is **the longest time that any caller went without an acknowledged write**, counted from the kill,
-//! until the node is started again: that of the slowest partition, and a second stall would count. The same is told for the
-//! time from the node's new start until the cluster is healthy. Both contain the callers' pause: 50 ms are no stall at all.
+//! The figure of a kill is **the longest time that any caller went without an acknowledged write**, counted
+//! from the kill, until the node is started again: that of the slowest partition, and a second stall would
+//! count. The same is told for the time from the node's new start until the cluster is healthy. Both contain
+//! the callers' pause: 50 ms are no stall at all.
 //!
-//! Each write returns the value before it, which must be that of the last acknowledged write of its key; after the last
-//! round another client reads every key. Writes that were refused are counted, and may have taken effect or not.
+//! Each write returns the value before it, which must be that of the last acknowledged write of its key;
+//! after the last round another client reads every key. Writes that were refused are counted, and may have
+//! taken effect or not.
 //!
 //! With `--rows N`, it compares two such clusters instead: see [`sizes`].
 //!

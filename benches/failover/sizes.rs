@@ -1,9 +1,10 @@
-//! Does size slow a failover? One cluster has many rows with a `ttl` of a day, and another has none. Both run all the time, and
-//! lose a node in alternating order.
+//! Does size slow a failover? One cluster has many rows with a `ttl` of a day, and another has none. Both run
+//! all the time, and lose a node in alternating order.
 //!
-//! Before each kill, the map also gets *probes*: rows that expire just after the kill, while their partition has no primary. They
-//! make this the worst case, because a new primary then has to scan nearly every shard. From the failure timeout on, a client
-//! reads the probes and counts the map. Its reads wait for the new primaries, and must not find a probe.
+//! Before each kill, the map also gets *probes*: rows that expire just after the kill, while their partition
+//! has no primary. They make this the worst case, because a new primary then has to scan nearly every shard.
+//! From the failure timeout on, a client reads the probes and counts the map. Its reads wait for the new
+//! primaries, and must not find a probe.
 
 use std::{
     ops::Range,
@@ -36,7 +37,8 @@ const READ_EVERY: usize = 8;
 const PROBE_TTL: Duration = Duration::from_secs(1);
 /// The time from the kill to the expiry of the first probe.
 const FIRST_EXPIRY: Duration = Duration::from_millis(50);
-/// The default `failure_timeout_ms`. Until then, a primary that has lost its backup still serves reads, and cannot commit an expiry.
+/// The default `failure_timeout_ms`. Until then, a primary that has lost its backup still serves reads, and
+/// cannot commit an expiry.
 const FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One of the two clusters.
@@ -141,7 +143,8 @@ async fn put_rows(map: Map, mut keys: Range<i64>, ttl: Option<Duration>) {
     }
 }
 
-/// Waits until `start`. Returns the number of probes that gets find, plus those that a count includes besides `rows` others.
+/// Waits until `start`. Returns the number of probes that gets find, plus those that a count includes besides
+/// `rows` others.
 async fn count_probes(map: Map, rows: u64, start: Instant) -> u64 {
     tokio::time::sleep_until(start.into()).await;
     let (found, size) = tokio::join!(map.get_all_raw(PROBES.step_by(READ_EVERY)), map.size());

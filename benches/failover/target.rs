@@ -19,8 +19,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Of the nodes that lead partitions: the control leader where it is its turn, or else of the others the one that leads
-    /// most. Where all partitions have come to one of the two, it is that one's turn.
+    /// Of the nodes that lead partitions: the control leader where it is its turn, or else of the others the
+    /// one that leads most. Where all partitions have come to one of the two, it is that one's turn.
     pub(crate) fn choose(status: &ClusterStatus, kill: u64) -> Self {
         let leads = |node: &&NodeStatus| status.leader.as_ref() == Some(&node.name);
         let primaries = || status.nodes.iter().filter(|node| node.primaries > 0);

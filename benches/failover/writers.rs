@@ -1,5 +1,5 @@
-//! Callers that write all the time: one for each partition, with a key of its own there, so that the slowest partition is
-//! the caller that waits longest.
+//! Callers that write all the time: one for each partition, with a key of its own there, so that the slowest
+//! partition is the caller that waits longest.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -17,7 +17,8 @@ use crate::keys::a_key_of_each;
 use crate::ledger::Ledger;
 use crate::waits::Waits;
 
-/// From an acknowledgement to the caller's next write. Without a pause they would take CPU time from the nodes.
+/// From an acknowledgement to the caller's next write. Without a pause they would take CPU time from the
+/// nodes.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// The column that carries the number of the write.
 const NUMBER: &str = "amount";

@@ -11,7 +11,8 @@ pub(crate) enum Format {
     Markdown,
 }
 
-/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--rows N`, `--quick`; what cargo adds by itself is passed over.
+/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--rows N`, `--quick`; what cargo adds by
+/// itself is passed over.
 pub(crate) struct Arguments {
     /// How the report is printed.
     pub(crate) format: Format,

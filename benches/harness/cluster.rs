@@ -14,8 +14,8 @@ pub(crate) const TWO_COPIES: [(&str, &str); 3] =
     [("EMBERGRID_NODE__BACKUP_COUNT", "1"), ("EMBERGRID_NODE__MIN_IN_SYNC", "2"), NO_DURABILITY];
 
 impl Server {
-    /// Starts `embergrid node`s that found a cluster, with settings from the environment, and waits until every partition
-    /// has all its copies: two, where the settings do not say otherwise.
+    /// Starts `embergrid node`s that found a cluster, with settings from the environment, and waits until
+    /// every partition has all its copies: two, where the settings do not say otherwise.
     pub(crate) fn nodes(count: usize, settings: &[(&str, &str)]) -> Vec<Self> {
         let peers: Vec<String> = (0..count).map(|_| free_peer_address()).collect();
         let start = |peer: &String| {

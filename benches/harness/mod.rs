@@ -1,4 +1,5 @@
-//! What the benches share: servers in processes of their own, rounds in alternating order, and one way to print.
+//! What the benches share: servers in processes of their own, rounds in alternating order, and one way to
+//! print.
 
 #![allow(dead_code, unused_imports, reason = "each bench uses its part")]
 

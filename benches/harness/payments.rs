@@ -69,8 +69,8 @@ impl Payments {
         reader.records().map(|record| object(record.expect("a row"))).collect()
     }
 
-    /// Writes the rows by `embergrid bench score`, in an open loop if there is a rate; not one may be refused or left
-    /// without its score.
+    /// Writes the rows by `embergrid bench score`, in an open loop if there is a rate; not one may be refused
+    /// or left without its score.
     pub(crate) fn write(&self, node: &Server, load: Load, rate: Option<f64>) -> serde_json::Value {
         let rows = self.rows.to_str().expect("text");
         let rate = rate.map(|rate| format!("--rate={rate:.0}"));
@@ -92,8 +92,8 @@ fn json(cell: &str) -> serde_json::Value {
     }
 }
 
-/// Panics unless a side has given the same scores as ours. A fiftieth may differ: the grid's windows of the busiest entities have
-/// a coarser old edge.
+/// Panics unless a side has given the same scores as ours. A fiftieth may differ: the grid's windows of the
+/// busiest entities have a coarser old edge.
 pub(crate) fn assert_scores_agree(side: &str, ours: &[f32], theirs: &[f32]) {
     let differing = ours.iter().zip(theirs).filter(|(a, b)| (*a - *b).abs() > 1e-6 + 1e-3 * *a).count();
     assert!(differing <= ours.len() / 50, "{side}: {differing} of {} scores differ", ours.len());

@@ -1,5 +1,5 @@
-//! The strongest Redis client: asynchronous, one socket, pipelining across its callers, on one thread (which measured
-//! faster than two here, and than the crate `fred` either way).
+//! The strongest Redis client: asynchronous, one socket, pipelining across its callers, on one thread (which
+//! measured faster than two here, and than the crate `fred` either way).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -21,8 +21,8 @@ pub(crate) struct Outcome {
     pub(crate) p99_us: f64,
 }
 
-/// Runs `call` from every caller until the load is done, all on one socket. A call gets the connection and the number of
-/// its first operation.
+/// Runs `call` from every caller until the load is done, all on one socket. A call gets the connection and
+/// the number of its first operation.
 #[cfg(feature = "rivals")]
 pub(crate) fn run(
     port: u16,
@@ -55,8 +55,8 @@ pub(crate) async fn connect(port: u16) -> MultiplexedConnection {
     client.get_multiplexed_async_connection_with_config(&patient).await.expect("redis-server answers")
 }
 
-/// Runs the load. `caller` makes what the caller of that number calls over and over, with the number of the call's first
-/// operation.
+/// Runs the load. `caller` makes what the caller of that number calls over and over, with the number of the
+/// call's first operation.
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 pub(crate) async fn drive<C: AsyncFnMut(u64) + 'static>(
     load: Load,

@@ -1,4 +1,5 @@
-//! The Python that runs the rivals: `$RIVALS_PYTHON`, or `python3`, with `benches/rivals/requirements.txt` installed.
+//! The Python that runs the rivals: `$RIVALS_PYTHON`, or `python3`, with `benches/rivals/requirements.txt`
+//! installed.
 
 use std::ffi::OsString;
 use std::process::Command;

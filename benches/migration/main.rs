@@ -1,16 +1,17 @@
 //! Partitions move while callers write to each of them: how long does a write have to wait for it?
 //!
-//! Three `embergrid node`s with the default settings (one backup a partition), each a process with a data folder, on this
-//! machine. One caller a partition writes scored payments to a key of its own, 50 ms after each acknowledgement the next.
-//! A round: a node is drained, so that each of its replicas goes elsewhere and each of its primaries hands over; then it is
-//! ended by SIGTERM, started anew, and gets its share back. Rounds go on until enough primaries and replicas have moved.
+//! Three `embergrid node`s with the default settings (one backup a partition), each a process with a data
+//! folder, on this machine. One caller a partition writes scored payments to a key of its own, 50 ms after
+//! each acknowledgement the next. A round: a node is drained, so that each of its replicas goes elsewhere and
+//! each of its primaries hands over; then it is ended by SIGTERM, started anew, and gets its share back.
+//! Rounds go on until enough primaries and replicas have moved.
 //!
-//! The figure is **the longest that any caller went without an acknowledged write**, beyond its own pause of 50 ms: the same
-//! is told of as long a time without moves, just before. Beside it stands how long the control group took to decide on the
-//! moves, as the nodes measure it: a hand-over has to wait for that once.
+//! The figure is **the longest that any caller went without an acknowledged write**, beyond its own pause of
+//! 50 ms: the same is told of as long a time without moves, just before. Beside it stands how long the
+//! control group took to decide on the moves, as the nodes measure it: a hand-over has to wait for that once.
 //!
-//! Each write returns the value before it, which must be that of the last acknowledged write of its key; after the last
-//! round another client reads every key.
+//! Each write returns the value before it, which must be that of the last acknowledged write of its key;
+//! after the last round another client reads every key.
 //!
 //! ```sh
 //! cargo bench --bench migration -- --moves 300 --json

@@ -1,5 +1,5 @@
-//! Every model of a folder in ONNX's test layout: the time of a call, the distribution of the ratios, and the operators that
-//! the slower models spend their time in.
+//! Every model of a folder in ONNX's test layout: the time of a call, the distribution of the ratios, and the
+//! operators that the slower models spend their time in.
 
 #![allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
@@ -28,7 +28,8 @@ type Call<'a> = Box<dyn FnMut(usize) + 'a>;
 #[derive(Default)]
 struct Totals {
     ratios: Vec<f64>,
-    /// Microseconds a call by operator, summed over the models that are slower than the rival; without one, over all.
+    /// Microseconds a call by operator, summed over the models that are slower than the rival; without one,
+    /// over all.
     operators: BTreeMap<String, f64>,
 }
 

@@ -1,11 +1,12 @@
-//! Microseconds a call at batch 1, 8, 64 and 1,024, one thread: the bundled models and, with the feature `rivals`, eight more of the
-//! kinds that score events, beside ONNX Runtime in the same process, through its C API. Then `digits-burn` on the backends
-//! `native` and `ndarray`.
+//! Microseconds a call at batch 1, 8, 64 and 1,024, one thread: the bundled models and, with the feature
+//! `rivals`, eight more of the kinds that score events, beside ONNX Runtime in the same process, through its
+//! C API. Then `digits-burn` on the backends `native` and `ndarray`.
 //!
-//! `cargo bench --bench model [--features rivals] [-- --json]`. The rival and what trains the eight models are Python's: see
-//! `benches/rivals/requirements.txt`, then `RIVALS_PYTHON=V/bin/python`.
+//! `cargo bench --bench model [--features rivals] [-- --json]`. The rival and what trains the eight models
+//! are Python's: see `benches/rivals/requirements.txt`, then `RIVALS_PYTHON=V/bin/python`.
 //!
-//! With `-- DIR [OPTIONS]` it measures every model in that folder instead, as `tests/model/exports.py` writes them.
+//! With `-- DIR [OPTIONS]` it measures every model in that folder instead, as `tests/model/exports.py` writes
+//! them.
 
 mod folder;
 #[path = "../harness/mod.rs"]

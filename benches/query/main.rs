@@ -1,4 +1,5 @@
-//! Queries on one node: `GROUP BY` beside Hazelcast's SQL, its effect on other clients, and the affinity index.
+//! Queries on one node: `GROUP BY` beside Hazelcast's SQL, its effect on other clients, and the affinity
+//! index.
 
 #![allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
@@ -53,7 +54,8 @@ fn group_by(payments: &Payments, arguments: &Arguments, report: &mut Report) {
     report.add(Cell::less_is_better(name, "ms", times[0][0], times[1][0]));
 }
 
-/// The p99 of writes on a fixed schedule. Each counts from the time at which it was due, which avoids coordinated omission.
+/// The p99 of writes on a fixed schedule. Each counts from the time at which it was due, which avoids
+/// coordinated omission.
 fn neighbours(node: &Server, payments: &Payments, arguments: &Arguments, report: &mut Report) {
     // Connections are spread over the node's threads. The worst one shares its thread with the query.
     let cores = thread::available_parallelism().map_or(1, usize::from);

@@ -1,10 +1,10 @@
-//! The work of a replicated set in three workers and their codec, both copies together. It is counted by callgrind, so it does not
-//! drift. It needs valgrind.
+//! The work of a replicated set in three workers and their codec, both copies together. It is counted by
+//! callgrind, so it does not drift. It needs valgrind.
 //!
 //! `cargo bench --bench replication [-- --json]`
 //!
-//! A million sets fill the retained logs first. A "miss" is a read that misses a simulated cache of 1 MiB. The profiles stay in
-//! `target/tmp`, for `callgrind_annotate`.
+//! A million sets fill the retained logs first. A "miss" is a read that misses a simulated cache of 1 MiB.
+//! The profiles stay in `target/tmp`, for `callgrind_annotate`.
 
 mod allocations;
 #[path = "../harness/arguments.rs"]

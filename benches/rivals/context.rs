@@ -1,8 +1,10 @@
-//! The context of a payment from Redis and ONNX Runtime, in one Rust process that pipelines across its callers.
+//! The context of a payment from Redis and ONNX Runtime, in one Rust process that pipelines across its
+//! callers.
 //!
-//! A call, of one payment or a batch, takes two round trips and one run of the model. The first reads the sorted sets of the cards,
-//! merchants and devices, and the customers. The second stores the rows, each as one packed string, and adds their events. Payments
-//! that are in flight together miss each other, also those of one card, and a retry is not recognised.
+//! A call, of one payment or a batch, takes two round trips and one run of the model. The first reads the
+//! sorted sets of the cards, merchants and devices, and the customers. The second stores the rows, each as
+//! one packed string, and adds their events. Payments that are in flight together miss each other, also those
+//! of one card, and a retry is not recognised.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! The models of a folder in ONNX Runtime. It is given every advantage: no ZipMap, and inputs that are converted beforehand.
+//! The models of a folder in ONNX Runtime. It is given every advantage: no ZipMap, and inputs that are
+//! converted beforehand.
 
 use std::hint::black_box;
 use std::path::Path;

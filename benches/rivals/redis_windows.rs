@@ -1,4 +1,5 @@
-//! The parts of an application that keeps windows of payments in sorted sets of Redis, and scores with ONNX Runtime.
+//! The parts of an application that keeps windows of payments in sorted sets of Redis, and scores with ONNX
+//! Runtime.
 
 use std::cell::RefCell;
 

@@ -1,9 +1,9 @@
-//! The strongest of what can be built from Redis, a replica of it and ONNX Runtime: both clients in one Rust process, and
-//! no write counts before the replica has it.
+//! The strongest of what can be built from Redis, a replica of it and ONNX Runtime: both clients in one Rust
+//! process, and no write counts before the replica has it.
 //!
-//! `WAIT` stops a connection until the replica has all that came before it. With one `WAIT` a call the callers of a
-//! connection would pass it one at a time, so they go in rounds: what they have ready is scored by one run of the model
-//! and written by one pipeline, with one `WAIT` for all of it.
+//! `WAIT` stops a connection until the replica has all that came before it. With one `WAIT` a call the
+//! callers of a connection would pass it one at a time, so they go in rounds: what they have ready is scored
+//! by one run of the model and written by one pipeline, with one `WAIT` for all of it.
 
 use redis::aio::MultiplexedConnection;
 use tokio::sync::{mpsc, oneshot};
@@ -11,7 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::harness::{Load, pipelining};
 use super::scorer::{Layout, Scorer};
 
-/// Connections, each with its share of the callers: while one waits for the replica, the rows of another are scored.
+/// Connections, each with its share of the callers: while one waits for the replica, the rows of another are
+/// scored.
 const LANES: usize = 2;
 
 /// What a caller waits for.

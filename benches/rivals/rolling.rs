@@ -1,7 +1,7 @@
 //! Rolling features from Redis and ONNX Runtime, in one Rust process that pipelines across its callers.
 //!
-//! A call, of one payment or a batch, takes two round trips and one run of the model. A row is stored as one packed string,
-//! with its features and its score: the least that Redis can be asked to keep.
+//! A call, of one payment or a batch, takes two round trips and one run of the model. A row is stored as one
+//! packed string, with its features and its score: the least that Redis can be asked to keep.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +19,8 @@ use crate::{System, Written};
 pub(crate) enum Build {
     /// One call of `rolling.lua` for a whole batch. It makes no provision for late or repeated events.
     Script,
-    /// The client, from a sorted set for each card. Payments of a card that are under way together miss each other.
+    /// The client, from a sorted set for each card. Payments of a card that are under way together miss each
+    /// other.
     Usual,
 }
 

@@ -46,8 +46,8 @@ impl Scorer {
         Self(Rc::new(Loaded { model, names, keys, features }))
     }
 
-    /// Scores the rows of some calls by one run of the model, and gives the HSETs that write them. A call is the number of
-    /// its first operation, and has `batch` rows.
+    /// Scores the rows of some calls by one run of the model, and gives the HSETs that write them. A call is
+    /// the number of its first operation, and has `batch` rows.
     pub(crate) fn score(&self, calls: &[u64], batch: usize, layout: Layout) -> redis::Pipeline {
         let Loaded { model, names, keys, features } = &*self.0;
         let starts: Vec<usize> = calls.iter().map(|first| self.row(*first, batch)).collect();

@@ -1,4 +1,5 @@
-//! Payments as Poisson processes, one for each card, with log-normal rates: most cards pay seldom and a few all the time.
+//! Payments as Poisson processes, one for each card, with log-normal rates: most cards pay seldom and a few
+//! all the time.
 
 use std::f64::consts::TAU;
 
@@ -7,7 +8,8 @@ use crate::windows::{self, DAY_MS, Event, Features, WEEK_MS};
 
 /// Payments a day of the median card.
 const MEDIAN: f64 = 0.8;
-/// The standard deviation of the rates' logarithms: one card in a hundred pays ten times as often as the median one.
+/// The standard deviation of the rates' logarithms: one card in a hundred pays ten times as often as the
+/// median one.
 pub(crate) const SPREAD: f64 = 1.0;
 /// 2020-01-01: no run reaches the present.
 const START_MS: i64 = 1_577_836_800_000;

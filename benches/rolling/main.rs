@@ -1,9 +1,10 @@
 //! Scored writes with 12 rolling features, and the memory of a card's window state.
 //!
-//! Every side stores the same new payments of cards with warm window states, and scores them with the bundled model. Of its 30
-//! inputs, 12 come from the card's last week and 18 with the payment. The sides: a node that computes the 12; a node that is
-//! sent them; and with the feature `rivals` two builds from Redis and ONNX Runtime. Each is called from one thread of this
-//! process, over one connection. Making the payments is not timed.
+//! Every side stores the same new payments of cards with warm window states, and scores them with the bundled
+//! model. Of its 30 inputs, 12 come from the card's last week and 18 with the payment. The sides: a node that
+//! computes the 12; a node that is sent them; and with the feature `rivals` two builds from Redis and ONNX
+//! Runtime. Each is called from one thread of this process, over one connection. Making the payments is not
+//! timed.
 
 mod cards;
 mod grid;

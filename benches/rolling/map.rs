@@ -29,7 +29,8 @@ pub(crate) fn binding(map: &str, features: &str) -> String {
     )
 }
 
-/// Packs a payment in the order of the columns of [`schema`]; without the 12 features if the grid derives them.
+/// Packs a payment in the order of the columns of [`schema`]; without the 12 features if the grid derives
+/// them.
 pub(crate) fn pack(payment: &Payment, schema: &Schema, is_derived: bool) -> Result<(Key, Bytes)> {
     let Payment { id, card, event, device, others, features } = payment;
     let brought = features.iter().filter(|_| !is_derived);
@@ -55,7 +56,8 @@ pub(crate) async fn put(map: &Map, rows: &[(Key, Bytes)]) -> Vec<Put> {
         return vec![map.set_raw(key, row.clone()).await.expect("stored")];
     }
     let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
-    // `load_raw` would first fetch the map's description: a round trip for each call, in which calls overtake each other.
+    // `load_raw` would first fetch the map's description: a round trip for each call, in which calls overtake
+    // each other.
     let plan = map.description().plan_load(live).expect("a live load");
     let mut rows = rows.iter().map(|(key, row)| Ok((key.clone(), LoadValue::Row(row.clone()))));
     let puts = Loader::new(map.clone(), plan, LoadInput::Rows).run(&mut rows).await;
@@ -66,8 +68,8 @@ pub(crate) async fn put(map: &Map, rows: &[(Key, Bytes)]) -> Vec<Put> {
         .collect()
 }
 
-/// A schema file with these definitions of rolling features, which ends within `[rolling]`. Without any, the client writes the 12
-/// features.
+/// A schema file with these definitions of rolling features, which ends within `[rolling]`. Without any, the
+/// client writes the 12 features.
 pub(crate) fn schema(map: &str, samples: &Samples, rolling: Option<&str>) -> String {
     let others = samples.others.iter().map(|name| format!("{{ name = '{name}', type = 'f32' }},"));
     let brought = windows::NAMES.iter().filter(|_| rolling.is_none());

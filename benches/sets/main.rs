@@ -1,7 +1,8 @@
-//! Sets and gets of 128 bytes beside Redis and Hazelcast: on one server, with a log on disk, and with two copies on three servers.
+//! Sets and gets of 128 bytes beside Redis and Hazelcast: on one server, with a log on disk, and with two
+//! copies on three servers.
 //!
-//! Every server is a process of its own. Our callers are those of `embergrid bench`, and share one socket to each node. It needs
-//! `redis-server` 7, `mvn` and a JDK 17.
+//! Every server is a process of its own. Our callers are those of `embergrid bench`, and share one socket to
+//! each node. It needs `redis-server` 7, `mvn` and a JDK 17.
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -123,7 +124,8 @@ impl Bench {
     }
 }
 
-/// The rate that `run` returns, and the microseconds of CPU time that these processes have used for an operation.
+/// The rate that `run` returns, and the microseconds of CPU time that these processes have used for an
+/// operation.
 fn timed(processes: &[u32], load: Load, run: impl FnOnce() -> f64) -> Vec<f64> {
     let before = seconds_of(processes.iter().copied());
     let rate = run();

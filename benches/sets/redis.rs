@@ -35,8 +35,9 @@ pub(crate) fn pipelined(redis: &Server, operation: &str, load: Load) -> f64 {
     outcome.ops_per_s
 }
 
-/// Sets on primaries that have a replica each. This is the cheapest client for Redis, without a library or tasks: the sets of all
-/// callers form a round, and each primary gets its share in one write, with one `WAIT`.
+/// Sets on primaries that have a replica each. This is the cheapest client for Redis, without a library or
+/// tasks: the sets of all callers form a round, and each primary gets its share in one write, with one
+/// `WAIT`.
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 pub(crate) fn replicated(primaries: &[Server], load: Load) -> f64 {
     let mut shards: Vec<Shard> = primaries.iter().map(Shard::connect).collect();

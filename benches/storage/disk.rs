@@ -1,4 +1,5 @@
-//! Disk use of one node while a million rows are overwritten at a constant rate: the peak size of its data folder in each minute.
+//! Disk use of one node while a million rows are overwritten at a constant rate: the peak size of its data
+//! folder in each minute.
 //!
 //! The node has the default retention, unless the environment sets `EMBERGRID_STORAGE__RETAIN_BYTES`.
 

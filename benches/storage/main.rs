@@ -1,4 +1,5 @@
-//! The cost of durability, in four parts: [`writes`], [`start`], [`rejoin`] and [`disk`]. All run unless some are named.
+//! The cost of durability, in four parts: [`writes`], [`start`], [`rejoin`] and [`disk`]. All run unless some
+//! are named.
 //!
 //! ```sh
 //! cargo bench --bench storage -- writes start --markdown

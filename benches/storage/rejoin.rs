@@ -1,7 +1,8 @@
 //! Catch-up traffic: the bytes that one of three nodes receives after it was away for 10 s under load.
 //!
-//! The cluster holds twenty times the rows that are written meanwhile, so a full copy stands out. With three copies the node has
-//! missed every write. With two it has missed two thirds, and the others may have replaced its replicas.
+//! The cluster holds twenty times the rows that are written meanwhile, so a full copy stands out. With three
+//! copies the node has missed every write. With two it has missed two thirds, and the others may have
+//! replaced its replicas.
 
 use std::thread::{scope, sleep};
 use std::time::Duration;
@@ -30,7 +31,8 @@ const RECEIVED_BYTES: &str = "embergrid_peer_bytes_received_total";
 /// The bytes written while the node was away.
 struct Written {
     keys_and_values: f64,
-    /// In one replica's log. The bytes of a write are measured before the kill, when logs hold no copied partitions.
+    /// In one replica's log. The bytes of a write are measured before the kill, when logs hold no copied
+    /// partitions.
     logged: f64,
 }
 

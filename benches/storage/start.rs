@@ -1,4 +1,5 @@
-//! Recovery time of one node after SIGKILL: from the start of its process until a new client has counted all rows and read a sample.
+//! Recovery time of one node after SIGKILL: from the start of its process until a new client has counted all
+//! rows and read a sample.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Write throughput of one node with 50 callers: scored writes in each mode, and plain sets beside Redis with an append-only file.
+//! Write throughput of one node with 50 callers: scored writes in each mode, and plain sets beside Redis with
+//! an append-only file.
 //!
 //! Every side runs for about a second a round. A ratio compares two sides within one round.
 

@@ -1,5 +1,5 @@
-//! Withdraws from an account, if its balance covers the amount and a model does not suspect a takeover. No other withdrawal can
-//! come between the check and the debit.
+//! Withdraws from an account, if its balance covers the amount and a model does not suspect a takeover. No
+//! other withdrawal can come between the check and the debit.
 
 use embergrid_guest::{Entry, Result};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! A rate limiter: each key has a bucket of tokens, which refills at a constant rate. A call takes one token, if there is one.
+//! A rate limiter: each key has a bucket of tokens, which refills at a constant rate. A call takes one token,
+//! if there is one.
 
 use embergrid_guest::{Entry, Result};
 use serde::{Deserialize, Serialize};

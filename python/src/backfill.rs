@@ -9,8 +9,8 @@ use embergrid_client::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the job, or joins the one that is running, and waits for it. If it has refused rows, returns their number and the
-/// first reason.
+/// Starts the job, or joins the one that is running, and waits for it. If it has refused rows, returns their
+/// number and the first reason.
 pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<Option<(u64, String)>> {
     let started = if recompute { map.start_recompute().await? } else { map.start_backfill().await? };
     let job = wait(client, started).await?;

@@ -161,7 +161,8 @@ impl Client {
         Call::new(async move { client.model(&name).await.map(ModelInfo::from) })
     }
 
-    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about drift, or an empty one.
+    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about
+    /// drift, or an empty one.
     fn deploy(
         &self,
         name: String,

@@ -1,4 +1,5 @@
-//! Columns of frames, as buffers in Arrow's layout but with a byte for each bit. `embergrid/_columns.py` is the other side.
+//! Columns of frames, as buffers in Arrow's layout but with a byte for each bit. `embergrid/_columns.py` is
+//! the other side.
 
 use bytes::Bytes;
 use embergrid_base::row::Builder;

@@ -1,4 +1,5 @@
-//! The views of maps, models and bindings that the package needs to encode rows and to name scores. In Python they are dicts.
+//! The views of maps, models and bindings that the package needs to encode rows and to name scores. In Python
+//! they are dicts.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -14,8 +14,8 @@ pub(crate) fn column_kind(name: String, kinds: Vec<String>) -> PyResult<Option<S
     }
 }
 
-/// The type of a column with values of the types `kinds` that a model reads as `input`. `integers` has at least its
-/// integer of the largest magnitude, if it has any.
+/// The type of a column with values of the types `kinds` that a model reads as `input`. `integers` has at
+/// least its integer of the largest magnitude, if it has any.
 #[pyfunction]
 pub(crate) fn feature_kind(kinds: Vec<String>, integers: Vec<i64>, input: String) -> PyResult<String> {
     let mut observed = observe(&kinds).map_err(exception)?;

@@ -8,7 +8,8 @@ pub(crate) fn canonical_label(label: String) -> String {
     embergrid_base::types::canonical_label(&label).to_owned()
 }
 
-/// The index of the positive one of two classes, for a score of this name; none if neither their labels nor the name tell it.
+/// The index of the positive one of two classes, for a score of this name; none if neither their labels nor
+/// the name tell it.
 #[pyfunction]
 pub(crate) fn positive_class(labels: Vec<String>, score: String) -> Option<usize> {
     embergrid_base::types::positive_class(&labels, Some(&score))

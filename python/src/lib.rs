@@ -1,7 +1,8 @@
 //! `embergrid._native`: the Rust SDK for the Python package beside it.
 //!
-//! Every request is a lazy [`Call`](runtime::Call), which Python waits for or starts in the background. No thread of this module
-//! ever attaches to the interpreter, so none can outlive it or an event loop. `embergrid/_native.pyi` has the signatures.
+//! Every request is a lazy [`Call`](runtime::Call), which Python waits for or starts in the background. No
+//! thread of this module ever attaches to the interpreter, so none can outlive it or an event loop.
+//! `embergrid/_native.pyi` has the signatures.
 
 mod backfill;
 

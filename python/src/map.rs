@@ -343,7 +343,8 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
         .hint("leave the column out"))
 }
 
-/// The key, the columns or a plain map's `__value` and, if any key has one that is no column, `__affinity`; then the origin of the scores.
+/// The key, the columns or a plain map's `__value` and, if any key has one that is no column, `__affinity`;
+/// then the origin of the scores.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
     let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();

@@ -72,8 +72,9 @@ impl Runtime {
 
 #[pymethods]
 impl Runtime {
-    /// Callers of `wait` do their own I/O, which saves two thread switches per call. A thread keeps the connections alive
-    /// between calls, and does all I/O while started calls run: those of gevent's greenlets.
+    /// Callers of `wait` do their own I/O, which saves two thread switches per call. A thread keeps the
+    /// connections alive between calls, and does all I/O while started calls run: those of gevent's
+    /// greenlets.
     #[staticmethod]
     fn blocking() -> PyResult<Self> {
         Runtime::driven_by(|runtime, started| {
@@ -204,7 +205,8 @@ impl Drop for Notice {
     }
 }
 
-/// A value that a forked child never drops: its destructor takes locks that a thread of the parent may have held.
+/// A value that a forked child never drops: its destructor takes locks that a thread of the parent may have
+/// held.
 pub(crate) struct ForkSafe<T> {
     value: Arc<T>,
     process: u32,

@@ -1,4 +1,5 @@
-//! The scores of a bulk load, as columns. They come from the replies or, after a replay, from the stored rows.
+//! The scores of a bulk load, as columns. They come from the replies or, after a replay, from the stored
+//! rows.
 
 use embergrid_client::{Description, Put, Result, Row, RowRef, Scalar};
 use pyo3::prelude::*;

@@ -1,4 +1,5 @@
-//! Cancel-safe subscriptions: waiting for an event and taking it are two steps, so a cancelled wait loses none.
+//! Cancel-safe subscriptions: waiting for an event and taking it are two steps, so a cancelled wait loses
+//! none.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! The access token of a Python supplier. No thread of this module may call Python, so `embergrid/_tokens.py` polls the supplier.
+//! The access token of a Python supplier. No thread of this module may call Python, so `embergrid/_tokens.py`
+//! polls the supplier.
 
 use std::sync::Arc;
 

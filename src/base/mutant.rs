@@ -1,8 +1,9 @@
-//! Mutation testing: protocol faults that can be switched on one at a time, to check that the simulator detects them.
+//! Mutation testing: protocol faults that can be switched on one at a time, to check that the simulator
+//! detects them.
 //!
-//! A mutant is one condition in the code of the rule that it breaks. Without the feature `mutants` that condition is a
-//! constant and is compiled out; a node that is built with the feature refuses to start. With it, `cargo sim --mutants`
-//! runs the simulator until each mutant is caught.
+//! A mutant is one condition in the code of the rule that it breaks. Without the feature `mutants` that
+//! condition is a constant and is compiled out; a node that is built with the feature refuses to start. With
+//! it, `cargo sim --mutants` runs the simulator until each mutant is caught.
 
 #[cfg(feature = "mutants")]
 mod switch;
@@ -13,8 +14,9 @@ pub use switch::switch;
 /// Whether this build contains the mutants. If so, nodes refuse to start.
 pub const BUILT_IN: bool = cfg!(feature = "mutants");
 
-/// Whether to check the invariants that take a scan of a whole state machine, which is too slow for a development node. True in
-/// the build of `cargo sim`, unless a mutant is on: that is for the oracles to find.
+/// Whether to check the invariants that take a scan of a whole state machine, which is too slow for a
+/// development node. True in the build of `cargo sim`, unless a mutant is on: that is for the oracles to
+/// find.
 #[inline(always)]
 pub fn checks_whole_state() -> bool {
     #[cfg(feature = "mutants")]
@@ -180,7 +182,8 @@ mutants! {
     AppliesBeyondMark,
     /// Rule 88: a partition that waits for another replica stays attached, and holds the commit mark back.
     HoldsMarkForEver,
-    /// Rule 89: a backup that adopts a configuration does not refuse its partition, so echoes go on renewing the lease.
+    /// Rule 89: a backup that adopts a configuration does not refuse its partition, so echoes go on renewing
+    /// the lease.
     LeasesDetached,
     /// Rule 89: a backup does not record the lease that its link's echo grants.
     ForgetsLinkGrant,
@@ -338,7 +341,8 @@ mutants! {
     LeadsAcrossBadLink,
     /// Rule 106: no node is drained because of a bad link.
     IgnoresBadLinks,
-    /// Rule 106: a node that is drained because of a bad link leaves the partitions of which it has the last copy.
+    /// Rule 106: a node that is drained because of a bad link leaves the partitions of which it has the last
+    /// copy.
     DrainsLastCopy,
     /// Rule 106: a partition gets a learner that its primary cannot reach.
     FillsAcrossBadLink,
@@ -384,7 +388,8 @@ mutants! {
     ReplaySortsLabelsByKey,
     /// Rule 67: a replay leaves out the entities that do not fit into its first pass.
     ReplayEndsAfterOnePass,
-    /// Rule 67: a replay goes by event time, so a row counts the events and labels that became known after it.
+    /// Rule 67: a replay goes by event time, so a row counts the events and labels that became known after
+    /// it.
     ReplaysByEventTime,
     /// Rule 67: a replay gives a row the value of a window that reaches back to an expired row.
     ReplayIgnoresHorizon,
@@ -462,7 +467,8 @@ mutants! {
     MixesRevisions,
     /// Rule 80: each node assigns other entities to the candidate.
     CanaryDependsOnNode,
-    /// Rule 81: the verdict of a former control leader takes effect although its step has ended, as by a rollback.
+    /// Rule 81: the verdict of a former control leader takes effect although its step has ended, as by a
+    /// rollback.
     TakesStaleVerdicts,
     /// Rule 81: a step advances after its hold, however few rows were compared.
     AdvancesWithoutRows,
@@ -514,7 +520,8 @@ impl Mutant {
         false
     }
 
-    /// Whether a mutant that corrupts copies is on. Checksums are then not compared, because they would mask the fault.
+    /// Whether a mutant that corrupts copies is on. Checksums are then not compared, because they would mask
+    /// the fault.
     pub fn spoils_copies() -> bool {
         [
             Mutant::CopyOverwrites,

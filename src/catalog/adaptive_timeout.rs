@@ -10,8 +10,8 @@ const DECAY: u64 = 128;
 /// Adaptive failure timeout: twice the longest recent gap between heartbeats, at least the configured timeout
 /// and at most four times that.
 ///
-/// A node that is starved of CPU time becomes slow before it misses a fixed timeout. Failing it would slow it further, since its
-/// replicas would have to be filled again.
+/// A node that is starved of CPU time becomes slow before it misses a fixed timeout. Failing it would slow it
+/// further, since its replicas would have to be filled again.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdaptiveTimeout {
     us: u64,

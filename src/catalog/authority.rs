@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The cluster's own CA. Clients trust its certificate; every node has its key, and signs its own certificate with it.
-/// Connections between nodes do not accept it.
+/// The cluster's own CA. Clients trust its certificate; every node has its key, and signs its own certificate
+/// with it. Connections between nodes do not accept it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
     /// Its certificate, in PEM.

@@ -10,8 +10,8 @@ use embergrid_base::{
 };
 
 impl Catalog {
-    /// The next steps towards an even spread of replicas and primaries over the nodes that are not draining. No replica
-    /// is added to a node that is `crowded`, or to any node during a planned restart.
+    /// The next steps towards an even spread of replicas and primaries over the nodes that are not draining.
+    /// No replica is added to a node that is `crowded`, or to any node during a planned restart.
     pub fn moves(&self, crowded: &BTreeSet<NodeId>) -> Vec<(PartitionId, Move)> {
         let held: Vec<Option<Holders>> = self.configurations.iter().map(|held| self.holders(held)).collect();
         let staying = self.staying();
@@ -37,7 +37,8 @@ impl Catalog {
         let primary = held.primary_node()?;
 
         if !self.is_cut(primary, target) {
-            // With three copies on three nodes, only the node between the two ends of the link can keep all in sync.
+            // With three copies on three nodes, only the node between the two ends of the link can keep all
+            // in sync.
             let loses_copy = planned == Move::HandOver(target)
                 && staying.contains(&primary)
                 && staying.len() < self.replicas_wanted()
@@ -45,7 +46,8 @@ impl Catalog {
             return (!loses_copy).then_some(planned);
         }
 
-        // The drained primary cannot reach the target, so the partition goes there by way of a node that it reaches.
+        // The drained primary cannot reach the target, so the partition goes there by way of a node that it
+        // reaches.
         let reachable = || staying.iter().copied().filter(|node| !self.is_cut(primary, *node));
         if let Some(backup) =
             reachable().find(|node| held.in_sync.iter().any(|replica| replica.node == *node))
@@ -79,8 +81,8 @@ impl Catalog {
         self.configurations.iter().all(is_free)
     }
 
-    /// Refuses to drain the last node that could take over for others. Checked before the command is proposed, so that commands
-    /// already in the log are applied unchanged.
+    /// Refuses to drain the last node that could take over for others. Checked before the command is
+    /// proposed, so that commands already in the log are applied unchanged.
     pub fn check_drain(&self, node: NodeId) -> Result<()> {
         let Some(member) = self.member(node).filter(|member| !member.draining) else { return Ok(()) };
         if self.staying().into_iter().any(|other| other != node) {

@@ -20,7 +20,8 @@ pub struct Binding {
     pub name: String,
     /// Its definition.
     pub spec: BindingSpec,
-    /// The number of its definition under this name, from 1. It rises with every change of the spec or of the model's version.
+    /// The number of its definition under this name, from 1. It rises with every change of the spec or of the
+    /// model's version.
     pub revision: u32,
     /// The map it scores.
     pub map: MapId,
@@ -28,12 +29,14 @@ pub struct Binding {
     pub model_version: Option<u32>,
     /// The quantity of each score column. It stays the same when the version changes.
     pub quantities: BTreeMap<String, Quantity>,
-    /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
-    /// version that computed them, and depend on what that version has read.
+    /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores
+    /// outlive the version that computed them, and depend on what that version has read.
     pub read_by: BTreeMap<String, RangeInclusive<u32>>,
-    /// For each column, the first and the last of its revisions whose rules have read it. The range is open while they do.
+    /// For each column, the first and the last of its revisions whose rules have read it. The range is open
+    /// while they do.
     pub read_by_rules: BTreeMap<String, RangeInclusive<u32>>,
-    /// The definitions with other ids that it has replaced or served beside, newest first. Rows may still have their scores.
+    /// The definitions with other ids that it has replaced or served beside, newest first. Rows may still
+    /// have their scores.
     pub former: Vec<FormerBinding>,
     /// The revision that a rollback returns to.
     pub previous: Option<u32>,
@@ -54,7 +57,8 @@ pub struct FormerBinding {
     pub model: String,
     /// Its score columns, without those that a binding of another name has taken since.
     pub columns: Vec<String>,
-    /// The expression or the column of each feature, with the lowest and the highest version that has read it.
+    /// The expression or the column of each feature, with the lowest and the highest version that has read
+    /// it.
     pub sources: Vec<(String, RangeInclusive<u32>)>,
 }
 
@@ -107,8 +111,9 @@ impl Binding {
         BindingSpec { model: self.model().map(pin), ..self.spec.clone() }
     }
 
-    /// Resolves the outputs of a spec against a version of the model. A column keeps what it holds in the binding `before` unless the spec names
-    /// something else for it: the same position or output name may stand for another class by now.
+    /// Resolves the outputs of a spec against a version of the model. A column keeps what it holds in the
+    /// binding `before` unless the spec names something else for it: the same position or output name may
+    /// stand for another class by now.
     pub fn resolve_outputs(
         spec: &BindingSpec,
         model: &ModelVersion,
@@ -134,7 +139,8 @@ impl Binding {
         Binding { former, previous: Some(self.revision), ..next }
     }
 
-    /// Takes the scores that a canary stores as its own, so that rows keep them after a rollback (protocol rule 57).
+    /// Takes the scores that a canary stores as its own, so that rows keep them after a rollback (protocol
+    /// rule 57).
     pub(super) fn adopt_scores_of(&mut self, candidate: &Binding) {
         self.adopt_decisions_of(candidate);
         if candidate.id == self.id {
@@ -169,8 +175,9 @@ impl Binding {
         })
     }
 
-    /// Whether another definition computes the same features for the same model, in whichever version, and stores the same
-    /// quantities. It may add expressions for features that no version has read: no stored score depends on them.
+    /// Whether another definition computes the same features for the same model, in whichever version, and
+    /// stores the same quantities. It may add expressions for features that no version has read: no stored
+    /// score depends on them.
     pub(super) fn has_meaning_of(&self, spec: &BindingSpec, quantities: &BTreeMap<String, Quantity>) -> bool {
         let is_unchanged = |name: &String| self.spec.features.get(name) == spec.features.get(name);
         self.spec.model_name() == spec.model_name()

@@ -26,7 +26,8 @@ pub struct VersionReference {
 }
 
 impl Catalog {
-    /// All blobs, each with the name and the number of the version that it belongs to. Versions may share one.
+    /// All blobs, each with the name and the number of the version that it belongs to. Versions may share
+    /// one.
     pub fn blobs(&self) -> impl Iterator<Item = ((&str, u32), Blob)> {
         let files = self.model_versions().map(|it| (&**it, Blob { digest: it.digest, bytes: it.bytes }));
         let of_models = files.chain(self.reference_blobs()).map(|(it, blob)| ((&*it.name, it.version), blob));
@@ -44,7 +45,8 @@ impl Catalog {
         })
     }
 
-    /// The reference data for the drift of a binding under a version: that which was set for it, else the version's own.
+    /// The reference data for the drift of a binding under a version: that which was set for it, else the
+    /// version's own.
     pub fn drift_reference(&self, binding: &str, model: &str, version: u32) -> Option<Blob> {
         let model = self.models().get(model)?;
         let set = model.references.get(&version).and_then(|all| all.get(binding));

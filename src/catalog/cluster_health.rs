@@ -1,7 +1,8 @@
-//! The health of the cluster as one node currently observes it. Status, health checks and metrics all show this.
+//! The health of the cluster as one node currently observes it. Status, health checks and metrics all show
+//! this.
 //!
-//! The catalog alone is not enough: it only says which node should serve a partition, and without a quorum it does not
-//! change when nodes fail.
+//! The catalog alone is not enough: it only says which node should serve a partition, and without a quorum it
+//! does not change when nodes fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,8 @@ pub enum NodeState {
     Drained,
     /// Its disk is full or hangs: other nodes take over its partitions until the disk recovers.
     DiskFault,
-    /// The node cannot reach some live nodes. Other nodes take over its partitions until its links work again.
+    /// The node cannot reach some live nodes. Other nodes take over its partitions until its links work
+    /// again.
     LinkFault,
     /// It has stopped for a planned restart, and the cluster waits for it.
     Restarting,
@@ -136,8 +138,8 @@ impl ClusterHealth {
         (self.voters.len(), self.voters.iter().filter(|node| self.node(**node).is_up()).count())
     }
 
-    /// The zones whose loss would leave the control group without a majority. There are none if the majority is lost already, or
-    /// if all nodes are in one zone: nobody expects such a cluster to survive it.
+    /// The zones whose loss would leave the control group without a majority. There are none if the majority
+    /// is lost already, or if all nodes are in one zone: nobody expects such a cluster to survive it.
     pub fn critical_zones<'a>(&self, catalog: &'a Catalog) -> BTreeSet<&'a str> {
         let zone_of = |node: NodeId| catalog.member(node)?.node.zone.as_deref();
         let zones: BTreeSet<Option<&str>> = self.nodes.keys().map(|node| zone_of(*node)).collect();

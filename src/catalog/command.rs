@@ -21,8 +21,8 @@ use embergrid_base::types::{
 pub enum Command {
     /// Founds (bootstraps) the cluster.
     Found(Founding),
-    /// A node has started and becomes a member. If it was one before, it leaves the partitions of which its disk
-    /// has no complete replica.
+    /// A node has started and becomes a member. If it was one before, it leaves the partitions of which its
+    /// disk has no complete replica.
     StartNode {
         /// The node.
         node: Node,
@@ -46,8 +46,8 @@ pub enum Command {
         /// Its incarnation that sends them.
         incarnation: Incarnation,
     },
-    /// Prepares a node to be stopped: other nodes take over its replicas, as far as their capacity allows. Its next start ends
-    /// the drain.
+    /// Prepares a node to be stopped: other nodes take over its replicas, as far as their capacity allows.
+    /// Its next start ends the drain.
     DrainNode {
         /// The node.
         node: NodeId,
@@ -58,7 +58,8 @@ pub enum Command {
     BeginRestart(Restart),
     /// The cluster stops waiting for the node.
     EndRestart(Restart),
-    /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and stays up.
+    /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and
+    /// stays up.
     FailDisk {
         /// The node.
         node: NodeId,
@@ -72,8 +73,8 @@ pub enum Command {
         /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
-    /// Drains a node because of bad network links, or ends that drain. The node stays up, and this command removes it from no
-    /// in-sync set.
+    /// Drains a node because of bad network links, or ends that drain. The node stays up, and this command
+    /// removes it from no in-sync set.
     SetLinkFault {
         /// The node.
         node: NodeId,
@@ -101,7 +102,8 @@ pub enum Command {
     Canary,
     /// A step of a restore.
     Restore(RestoreStep),
-    /// Resets every lost partition: it begins a new generation, with the best copy that a former holder offers, or empty.
+    /// Resets every lost partition: it begins a new generation, with the best copy that a former holder
+    /// offers, or empty.
     ResetLost {
         /// Also resets every partition whose holders are all down, and discards the rows that they bring
         /// back. This waives a guarantee: a holder that only seems to be down may answer clients until its
@@ -260,8 +262,9 @@ pub enum Response {
     },
     /// The outcome for each resource of the set, in its order.
     Applied(Vec<Outcome>),
-    /// The set or the rollout was not applied, because one of its resources has changed since its preview. This is not an error, so that it
-    /// passes through the log: the node that proposed the set has caught up when it gets the response.
+    /// The set or the rollout was not applied, because one of its resources has changed since its preview.
+    /// This is not an error, so that it passes through the log: the node that proposed the set has caught up
+    /// when it gets the response.
     Outdated,
     /// The model version exists.
     Model {

@@ -40,7 +40,8 @@ pub struct Configuration {
     pub former: Vec<FormerHolder>,
     /// No replica is in sync, and the best copy of the former holders will begin the next generation.
     pub is_recovering: bool,
-    /// An unverified primary that may not proceed without the other copies, because its data directory is stale (rule 46).
+    /// An unverified primary that may not proceed without the other copies, because its data directory is
+    /// stale (rule 46).
     pub distrusted: Option<JoinId>,
     /// The start of the current generation.
     pub start: GenerationStart,
@@ -118,19 +119,22 @@ pub enum Step {
         /// The supervisor's term in which they have run out.
         term: SupervisorTerm,
     },
-    /// Promotes the copy on another node, which has more than the unverified primary. Proposed by that primary.
+    /// Promotes the copy on another node, which has more than the unverified primary. Proposed by that
+    /// primary.
     Yield {
         /// A node with an in-sync or eligible replica, or a former holder.
         node: NodeId,
         /// Whether the primary lacks committed entries, which no crash explains.
         is_stale: bool,
     },
-    /// Lets an unverified primary proceed without the unreachable copies, unless its data directory is stale. Proposed by that primary.
+    /// Lets an unverified primary proceed without the unreachable copies, unless its data directory is stale.
+    /// Proposed by that primary.
     Waive {
         /// The end of its log.
         end: Position,
     },
-    /// Removes a replica that has restarted without entries that it had acknowledged. Proposed by the primary.
+    /// Removes a replica that has restarted without entries that it had acknowledged. Proposed by the
+    /// primary.
     RemoveStale {
         /// A backup or an eligible replica.
         join: JoinId,

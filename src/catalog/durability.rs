@@ -31,7 +31,8 @@ impl Durability {
     }
 }
 
-/// The extent to which a disk still has the entries that its replica acknowledged. Ordered from best to worst.
+/// The extent to which a disk still has the entries that its replica acknowledged. Ordered from best to
+/// worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Integrity {
@@ -77,8 +78,8 @@ impl Inventory {
         Inventory { others: Integrity::Damaged, ..self }
     }
 
-    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A forced cluster accepts
-    /// that: its counters leap.
+    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A
+    /// forced cluster accepts that: its counters leap.
     pub fn is_later_than(&self, catalog: &Catalog) -> bool {
         let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
             let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));

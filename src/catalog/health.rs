@@ -17,8 +17,8 @@ pub enum Health {
     /// It takes writes, but has fewer replicas than it should: than configured, or than the cluster has
     /// nodes, if these are fewer.
     UnderReplicated,
-    /// It takes no writes until nodes come back: those with the rows are down, too few replicas are in sync, or the disk of
-    /// one of them is full.
+    /// It takes no writes until nodes come back: those with the rows are down, too few replicas are in sync,
+    /// or the disk of one of them is full.
     Unavailable,
     /// All nodes that had the rows have restarted without them.
     Lost,
@@ -41,8 +41,8 @@ impl Health {
 }
 
 impl Catalog {
-    /// The health of a partition with this configuration, by the catalog alone. See [`ClusterHealth`](super::ClusterHealth) for
-    /// the health that a node observes.
+    /// The health of a partition with this configuration, by the catalog alone. See
+    /// [`ClusterHealth`](super::ClusterHealth) for the health that a node observes.
     pub fn health(&self, configuration: &Configuration) -> Health {
         let in_sync = configuration.in_sync.len();
         if configuration.is_lost() && !configuration.is_recovering {
@@ -82,7 +82,8 @@ impl Catalog {
         staying.map(|member| member.node.id).collect()
     }
 
-    /// The names of these nodes, as a list for a message. A node that is no longer a member is named by its id.
+    /// The names of these nodes, as a list for a message. A node that is no longer a member is named by its
+    /// id.
     pub fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
         let name = |node: &NodeId| match self.member(*node) {
             Some(member) => member.node.name.clone(),
@@ -97,8 +98,9 @@ impl Catalog {
         (names(one, other) || names(other, one)) && !Mutant::FillsAcrossBadLink.is_on()
     }
 
-    /// The peers of a node behind bad links, each with a live node that reaches both and so can relay their calls (protocol rule
-    /// 106). The calls matter for as long as a drained node leads partitions, which it does until their rows are copied.
+    /// The peers of a node behind bad links, each with a live node that reaches both and so can relay their
+    /// calls (protocol rule 106). The calls matter for as long as a drained node leads partitions, which it
+    /// does until their rows are copied.
     pub fn relays(&self, node: NodeId) -> BTreeMap<NodeId, NodeId> {
         let mut relays = BTreeMap::new();
         for peer in self.members.keys().copied().filter(|peer| self.is_cut(node, *peer)) {
@@ -117,8 +119,8 @@ impl Catalog {
         held.primary_node().is_some_and(|primary| self.is_cut(primary, node))
     }
 
-    /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way may add one
-    /// for a moment, which does not count.
+    /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way
+    /// may add one for a moment, which does not count.
     pub fn shared_zone(&self, held: &Configuration) -> Option<&str> {
         let zones = held.in_sync.iter().filter_map(|replica| self.member(replica.node)?.node.zone.as_deref());
         let mut seen = BTreeSet::new();

@@ -112,8 +112,8 @@ pub struct Job {
     pub(super) horizons: Horizons,
     /// The findings of a verification, in all of its stages so far.
     pub findings: Findings,
-    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile, or to repeat work
-    /// that a partition has lost.
+    /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile,
+    /// or to repeat work that a partition has lost.
     pub round: u32,
     /// The sum of the generations of all partitions when it began, or last started over for a new one.
     pub(super) generations: u32,
@@ -367,7 +367,8 @@ impl JobPart {
 }
 
 impl JobTask {
-    /// The actions on a map that its user needs grants for. The progress of a job reveals how many rows match its condition.
+    /// The actions on a map that its user needs grants for. The progress of a job reveals how many rows match
+    /// its condition.
     pub fn actions<'a>(
         &'a self,
         map: &'a str,
@@ -481,7 +482,8 @@ impl Job {
 }
 
 impl JobTally {
-    /// Counts the row of a packed key as done, or as refused with this error. `refusal` keeps the first error.
+    /// Counts the row of a packed key as done, or as refused with this error. `refusal` keeps the first
+    /// error.
     pub fn count(&mut self, refusal: &mut Option<String>, key: &[u8], error: Option<&Error>) {
         let Some(error) = error else { return self.done += 1 };
         self.refused += 1;

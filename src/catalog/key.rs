@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::Catalog;
 use embergrid_base::types::{Error, Result};
 
-/// A random key that all nodes of a cluster share, generated when the cluster is founded. Nodes use it to sign the
-/// tokens that they give to clients. It is never sent to a client.
+/// A random key that all nodes of a cluster share, generated when the cluster is founded. Nodes use it to
+/// sign the tokens that they give to clients. It is never sent to a client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterKey([u8; 32]);
@@ -21,14 +21,16 @@ impl ClusterKey {
 }
 
 impl Catalog {
-    /// Derives a key for one purpose, the same on all nodes. It reveals nothing about the keys for other purposes.
+    /// Derives a key for one purpose, the same on all nodes. It reveals nothing about the keys for other
+    /// purposes.
     pub fn derive_key(&self, purpose: &'static str) -> Result<[u8; 32]> {
         let key = self.key.as_ref().ok_or_else(|| Error::internal("the catalog lacks the cluster's key"))?;
         Ok(blake3::derive_key(purpose, &key.0))
     }
 }
 
-/// The key that authenticates the dead letters of one connector. Unlike the cluster's key it is in backups, as its letters are.
+/// The key that authenticates the dead letters of one connector. Unlike the cluster's key it is in backups,
+/// as its letters are.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SealKey([u8; 32]);

@@ -2,8 +2,8 @@
 //!
 //! A [`Catalog`] changes only by [`Catalog::apply`], which is deterministic. The control group orders the
 //! [`Command`]s, so the catalog is the same on every node. The [`supervisor`] decides what to propose when
-//! nodes fail, start and return. Users define resources, whose kinds are listed by [`kinds`], and describe a model in its
-//! [`Manifest`].
+//! nodes fail, start and return. Users define resources, whose kinds are listed by [`kinds`], and describe a
+//! model in its [`Manifest`].
 
 mod adaptive_timeout;
 mod authority;
@@ -161,7 +161,8 @@ pub const MAX_BACKTEST_BYTES: usize = 128 << 10;
 /// The longest condition or SQL update of a job, in bytes.
 pub const MAX_CONDITION_BYTES: usize = 16 << 10;
 
-/// The words after which a report of changes names the rules of a binding. Seeing those takes the grant `read`.
+/// The words after which a report of changes names the rules of a binding. Seeing those takes the grant
+/// `read`.
 pub const RULE_ORDER: &str = "decides new writes by the rules";
 /// The most users of a cluster.
 pub const MAX_USERS: usize = 1024;

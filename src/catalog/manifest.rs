@@ -26,8 +26,8 @@ pub struct Manifest {
     pub file: String,
     /// The model file's format.
     pub kind: ModelKind,
-    /// The backend that runs the model. By default the node's `scoring.backend`, or else `ndarray` for burn models and `native`
-    /// for the others.
+    /// The backend that runs the model. By default the node's `scoring.backend`, or else `ndarray` for burn
+    /// models and `native` for the others.
     #[serde(default)]
     pub backend: Option<BackendKind>,
     /// The tokenizer of a model that reads texts.
@@ -61,7 +61,8 @@ pub struct InputFile {
     pub kind: ElementKind,
     /// The names of its features, in the order of the tensor.
     pub features: Vec<String>,
-    /// The dimensions of one row, without that of the rows; empty if the graph and the features determine them.
+    /// The dimensions of one row, without that of the rows; empty if the graph and the features determine
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shape: Vec<usize>,
     /// The treatment of null features.
@@ -78,8 +79,8 @@ pub struct InputFile {
 pub struct OutputFile {
     /// Its name in the graph.
     pub name: String,
-    /// The labels of its elements, in the order of the classes; `0`, `1`, .. if there are none. Two labels for one number say that it
-    /// is the probability of the second class.
+    /// The labels of its elements, in the order of the classes; `0`, `1`, .. if there are none. Two labels
+    /// for one number say that it is the probability of the second class.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<String>,
     /// Replaces the vectors of tokens with one, named `embedding`.

@@ -50,11 +50,11 @@ pub struct Map {
     pub expiry: Expiry,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.
     pub had_expiry: bool,
-    /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs that know another
-    /// definition of the map, so none brings an erased value back (protocol rule 95).
+    /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs
+    /// that know another definition of the map, so none brings an erased value back (protocol rule 95).
     pub erasures: u32,
-    /// The time at which the last erasure had removed its rows. The snapshot of a table inserts no event up to then, because the table
-    /// may still have the erased ones.
+    /// The time at which the last erasure had removed its rows. The snapshot of a table inserts no event up
+    /// to then, because the table may still have the erased ones.
     pub erased_at: Option<Timestamp>,
     /// For a latest map: its parent, whose `[rolling.latest]` defines it (protocol rule 101).
     pub latest_of: Option<MapId>,
@@ -74,7 +74,8 @@ pub enum MapKind {
 }
 
 impl Map {
-    /// Whether its rows are events, which their first write fixes. Otherwise it is a state map, whose rows every write replaces.
+    /// Whether its rows are events, which their first write fixes. Otherwise it is a state map, whose rows
+    /// every write replaces.
     #[inline]
     pub fn is_event_map(&self) -> bool {
         self.events || self.rolling.is_some()
@@ -91,8 +92,8 @@ impl Map {
         self.rolling.as_ref()?.latest.as_ref()
     }
 
-    /// Refuses a latest map as the target of a write, a job, a binding or a source. The error does not name the parent, which the
-    /// user may have no grant for.
+    /// Refuses a latest map as the target of a write, a job, a binding or a source. The error does not name
+    /// the parent, which the user may have no grant for.
     #[inline]
     pub fn check_writable(&self) -> Result<()> {
         if self.latest_of.is_none() {
@@ -111,13 +112,14 @@ impl Map {
         self.backfillable_columns().chain(lookups).collect()
     }
 
-    /// The names of the active columns that a backfill can compute: features, the columns of static lookups, and computed columns.
+    /// The names of the active columns that a backfill can compute: features, the columns of static lookups,
+    /// and computed columns.
     pub fn backfillable_columns(&self) -> impl Iterator<Item = String> + '_ {
         self.backfillable().map(|(name, _)| name)
     }
 
-    /// The [backfillable columns](Self::backfillable_columns) that were added since an earlier state of the map, or since it was
-    /// created.
+    /// The [backfillable columns](Self::backfillable_columns) that were added since an earlier state of the
+    /// map, or since it was created.
     pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
         let MapKind::Feature { schemas } = &self.kind else { return Vec::new() };
         let earlier: BTreeSet<_> = match since.filter(|earlier| earlier.id == self.id) {
@@ -140,8 +142,8 @@ impl Map {
         features.chain(copies).chain(computed)
     }
 
-    /// When its last column was added or revived, in the order of schemas. A row that is written now has sent its events to
-    /// all series up to this level.
+    /// When its last column was added or revived, in the order of schemas. A row that is written now has sent
+    /// its events to all series up to this level.
     pub fn level(&self) -> SchemaId {
         self.schema().map_or(SchemaId::default(), |schema| self.enrichment.level(schema))
     }
@@ -186,7 +188,8 @@ impl Map {
         if let MapKind::Feature { schemas } = &self.kind { schemas } else { &[] }
     }
 
-    /// The column of the event time: that of the rolling features, or else the only written timestamp apart from labels.
+    /// The column of the event time: that of the rolling features, or else the only written timestamp apart
+    /// from labels.
     pub fn time_column(&self) -> Option<usize> {
         let schema = self.schema()?;
         if let Some(rolling) = &self.rolling {
@@ -199,8 +202,8 @@ impl Map {
         schema.column(&times.next()?.name).filter(|_| times.next().is_none())
     }
 
-    /// A token for all that a client must know to encode keys and rows, and to order events. It is the same on all nodes of
-    /// `cluster`, and on no others.
+    /// A token for all that a client must know to encode keys and rows, and to order events. It is the same
+    /// on all nodes of `cluster`, and on no others.
     pub fn layout(&self, cluster: u64) -> String {
         let id = self.id.0;
         let schema = self.schema().map_or(0, |schema| schema.id().0);

@@ -26,7 +26,8 @@ pub struct Node {
     pub release: String,
     /// The latest format that its release knows.
     pub format: Format,
-    /// A random id of this start, which is stored in its data directory: a directory without it is an older copy.
+    /// A random id of this start, which is stored in its data directory: a directory without it is an older
+    /// copy.
     pub start_id: u64,
     /// The connectors that it can run.
     pub connectors: ConnectorSupport,
@@ -41,16 +42,17 @@ pub struct Member {
     pub incarnation: Incarnation,
     /// Whether it is up.
     pub state: MemberState,
-    /// Whether it will be stopped: it hands over its primaries, and gets no new replicas. Those that it has move to other
-    /// nodes, unless the cluster waits for its [`Restart`](super::Restart).
+    /// Whether it will be stopped: it hands over its primaries, and gets no new replicas. Those that it has
+    /// move to other nodes, unless the cluster waits for its [`Restart`](super::Restart).
     pub draining: bool,
     /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
     pub has_disk_fault: bool,
-    /// The nodes that it cannot reach, if it is drained because of that (rule 106). It is empty otherwise, also if the node
-    /// at the other end of its bad link is drained.
+    /// The nodes that it cannot reach, if it is drained because of that (rule 106). It is empty otherwise,
+    /// also if the node at the other end of its bad link is drained.
     #[serde(default)]
     pub cut_from: BTreeSet<NodeId>,
-    /// Whether one of its replicas has lacked committed entries, so that its data directory is an old copy (rule 46).
+    /// Whether one of its replicas has lacked committed entries, so that its data directory is an old copy
+    /// (rule 46).
     pub is_stale: bool,
 }
 
@@ -89,7 +91,8 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it is up, and not drained because of a bad link to `node`. Otherwise that node does not wait for it in a change of the catalog.
+    /// Whether it is up, and not drained because of a bad link to `node`. Otherwise that node does not wait
+    /// for it in a change of the catalog.
     pub fn is_up_for(&self, node: NodeId) -> bool {
         self.is_up() && !self.cut_from.contains(&node)
     }
@@ -99,7 +102,8 @@ impl Member {
         !self.cut_from.is_empty()
     }
 
-    /// Whether it may get replicas: it is up, it is not draining, and neither its disk nor a link has a fault.
+    /// Whether it may get replicas: it is up, it is not draining, and neither its disk nor a link has a
+    /// fault.
     pub fn stays(&self) -> bool {
         self.is_up() && !self.draining && !self.has_disk_fault && !self.has_link_fault()
     }

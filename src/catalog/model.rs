@@ -22,7 +22,8 @@ pub struct Model {
     pub(super) aliases: BTreeMap<String, u32>,
     /// The removed versions, since a number is never reused.
     pub(super) retired: BTreeSet<u32>,
-    /// By version and binding: reference data from the binding's stored rows, which replaces the version's own for drift.
+    /// By version and binding: reference data from the binding's stored rows, which replaces the version's
+    /// own for drift.
     #[serde(default)]
     pub(super) references: BTreeMap<u32, BTreeMap<String, Blob>>,
     /// By version. Data directories and backups from before this field have none.
@@ -67,7 +68,8 @@ pub struct ModelVersion {
     pub digest: Digest,
     /// The format of the bytes.
     pub kind: ModelKind,
-    /// The backend that every node runs it on. `None`: the node's `scoring.backend`, or else the default of the format.
+    /// The backend that every node runs it on. `None`: the node's `scoring.backend`, or else the default of
+    /// the format.
     pub backend: Option<BackendKind>,
     /// The number of bytes.
     pub bytes: u64,
@@ -142,7 +144,8 @@ pub struct InputSignature {
 }
 
 impl InputSignature {
-    /// The type of the values that it takes for a feature: that of its categories, if the model knows it by codes.
+    /// The type of the values that it takes for a feature: that of its categories, if the model knows it by
+    /// codes.
     pub fn feature_kind(&self, feature: usize) -> Kind {
         let categories = self.categories.get(feature).and_then(Option::as_ref);
         match categories.map(|categories| &categories.values) {

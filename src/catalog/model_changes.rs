@@ -14,7 +14,8 @@ impl Model {
         self.versions.range(..version).next_back().map(|(_, before)| &**before)
     }
 
-    /// Describes the differences in format, backend, processing, inputs and outputs between a version and the one before it.
+    /// Describes the differences in format, backend, processing, inputs and outputs between a version and the
+    /// one before it.
     pub fn changes(&self, version: &ModelVersion) -> Vec<String> {
         let mut changes = Changes::default();
         if let Some(before) = self.version_before(version.version) {

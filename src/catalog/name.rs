@@ -1,7 +1,7 @@
 //! Errors about unknown names and about resources in use, and which names they may disclose to a user.
 //!
-//! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
-//! passes each error through [`Catalog::disclose`], which knows the user.
+//! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or
+//! binding. The server passes each error through [`Catalog::disclose`], which knows the user.
 
 use super::{Action, Binding, Catalog, User, change::listing, kind_named};
 use embergrid_api::resource::{Spec, model::ModelSpec};
@@ -26,8 +26,8 @@ fn suggest<'a>(error: Error, name: &str, known: impl Iterator<Item = &'a str>) -
     }
 }
 
-/// The error for removing a resource, or one version of a model, while a resource of the kind `referrer` refers to it. It does
-/// not name that resource, which the user may have no grant for.
+/// The error for removing a resource, or one version of a model, while a resource of the kind `referrer`
+/// refers to it. It does not name that resource, which the user may have no grant for.
 pub(super) fn referenced(kind: &str, name: &str, version: Option<u32>, referrer: &str) -> Error {
     let part = version.map(|version| format!("version {version} of ")).unwrap_or_default();
     let detail =
@@ -40,7 +40,8 @@ pub(super) fn referenced(kind: &str, name: &str, version: Option<u32>, referrer:
 }
 
 impl Catalog {
-    /// A hint with the resources that keep another one, or a version of a model, from being removed, as far as the user may see them.
+    /// A hint with the resources that keep another one, or a version of a model, from being removed, as far
+    /// as the user may see them.
     fn name_referrers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
         let ErrorDetail::Referenced { kind, name, version, referrer } = error.detail.as_deref()? else {
             return None;
@@ -64,8 +65,9 @@ impl Catalog {
         Some(format!("change or delete {names} first: `embergrid delete {} NAME`{held}", referrer.name()))
     }
 
-    /// An error as a user gets it: with the nearest name that the user may list, and without the details of a binding that the
-    /// user may not read: they quote its expressions. Without a user, everything may be listed.
+    /// An error as a user gets it: with the nearest name that the user may list, and without the details of a
+    /// binding that the user may not read: they quote its expressions. Without a user, everything may be
+    /// listed.
     pub fn disclose(&self, error: Error, user: Option<&User>) -> Error {
         let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
         // A new version of a model is tried with every binding that follows its alias.

@@ -55,7 +55,8 @@ impl OutputSignature {
         self.labels().filter(|_| self.role == OutputRole::Probabilities).map(str::to_owned).collect()
     }
 
-    /// Whether its negative class can have no score: only the standard name of probabilities offers the complement.
+    /// Whether its negative class can have no score: only the standard name of probabilities offers the
+    /// complement.
     pub fn lacks_complement(&self, outputs: &[OutputSignature]) -> bool {
         self.negative_class.is_some() && self.standard_name(outputs).is_none()
     }

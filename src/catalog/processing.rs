@@ -1,4 +1,5 @@
-//! The parts of a manifest that a deploy adds to the graph: a tokenizer, an image decoder, pooling and activations.
+//! The parts of a manifest that a deploy adds to the graph: a tokenizer, an image decoder, pooling and
+//! activations.
 
 use std::fmt;
 
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Manifest, OutputFile};
 
-/// How far the file of a version differs from the one that was uploaded, with the manifest's settings as text.
+/// How far the file of a version differs from the one that was uploaded, with the manifest's settings as
+/// text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rewrite {
     /// It is the same.
@@ -78,7 +80,8 @@ impl fmt::Display for Extent {
     }
 }
 
-/// The section `[text]`: a tokenizer fills the graph's inputs `input_ids`, `attention_mask` and `token_type_ids`.
+/// The section `[text]`: a tokenizer fills the graph's inputs `input_ids`, `attention_mask` and
+/// `token_type_ids`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TextFile {

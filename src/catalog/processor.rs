@@ -38,7 +38,8 @@ pub struct Invocation {
     pub processor: String,
     /// The argument as JSON; empty for null.
     pub argument: String,
-    /// The caller, who needs the grant for each model that the processor asks. None in a cluster without users.
+    /// The caller, who needs the grant for each model that the processor asks. None in a cluster without
+    /// users.
     pub user: Option<UserId>,
 }
 

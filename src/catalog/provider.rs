@@ -1,7 +1,7 @@
 //! OpenID Connect providers, and the users who have logged in through them.
 //!
-//! Such a user is recorded at its first request (just-in-time provisioning). So it has an id as a local user has, and its jobs,
-//! connectors and calls of processors are checked in the same way.
+//! Such a user is recorded at its first request (just-in-time provisioning). So it has an id as a local user
+//! has, and its jobs, connectors and calls of processors are checked in the same way.
 
 use std::{
     cmp::Ordering,
@@ -59,8 +59,9 @@ impl UserClaims {
 }
 
 impl Provider {
-    /// Whether a token has to be recorded: its user is new and has grants, or it is the newest to state other groups or another name.
-    /// Of tokens that were issued in the same second, none is the newer, so their groups add up.
+    /// Whether a token has to be recorded: its user is new and has grants, or it is the newest to state other
+    /// groups or another name. Of tokens that were issued in the same second, none is the newer, so their
+    /// groups add up.
     pub fn is_news(&self, claims: &UserClaims) -> bool {
         let Some(known) = self.users.get(&claims.subject) else { return !claims.groups.is_empty() };
         match claims.issued_at.cmp(&known.issued_at) {
@@ -73,7 +74,8 @@ impl Provider {
         }
     }
 
-    /// The name and the groups that are recorded for a token which [is news](Self::is_news). No two users have the same name.
+    /// The name and the groups that are recorded for a token which [is news](Self::is_news). No two users
+    /// have the same name.
     pub(super) fn entry_for(&self, claims: &UserClaims) -> (String, BTreeSet<String>) {
         let is_namesake = |(subject, other): (&String, &Arc<ProviderUser>)| {
             *subject != claims.subject && other.user.name == claims.name
@@ -85,8 +87,8 @@ impl Provider {
         (if is_taken { claims.qualified_name() } else { claims.name.clone() }, groups.cloned().collect())
     }
 
-    /// The recorded user of a token, with the grants of those groups that both the token and the record state. So an old token
-    /// loses the groups that a newer one lacks, and gains none.
+    /// The recorded user of a token, with the grants of those groups that both the token and the record
+    /// state. So an old token loses the groups that a newer one lacks, and gains none.
     pub fn user_of(&self, claims: &UserClaims) -> Option<User> {
         let known = self.users.get(&claims.subject)?;
         Some(User {

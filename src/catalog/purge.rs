@@ -1,7 +1,7 @@
 //! Purges (protocol rule 96): removed data leaves the logs, the snapshots and the kept answers of all nodes.
 //!
-//! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so that one number divides
-//! the logs of all partitions.
+//! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so
+//! that one number divides the logs of all partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +29,8 @@ pub struct Purge {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct MapPurge {
     begun: CatalogVersion,
-    /// The map's schema at that time. Backups have no catalog, and need it to find the scores in kept answers.
+    /// The map's schema at that time. Backups have no catalog, and need it to find the scores in kept
+    /// answers.
     schema: Option<Arc<Schema>>,
 }
 
@@ -62,7 +63,8 @@ impl Purge {
 }
 
 impl Catalog {
-    /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the catalog's version.
+    /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the
+    /// catalog's version.
     pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
         // No later erasure can name a dropped map.
         let is_covered = |job: &Job| job.map == map || !self.stored.maps.contains_key(&job.map);
@@ -112,7 +114,8 @@ impl Job {
         !self.is_redacted && (names_values || has_error || self.condition.is_some())
     }
 
-    /// Removes all values from the record of an ended job. An erasure knows only hashes, so it cannot pick those of its entities.
+    /// Removes all values from the record of an ended job. An erasure knows only hashes, so it cannot pick
+    /// those of its entities.
     fn redact(&mut self) {
         self.is_redacted = true;
         self.changed_rows.clear();

@@ -1,7 +1,7 @@
 //! The meaning of a score column, independent of the model's version.
 //!
-//! The text in a binding file is resolved once, when the binding is applied. From then on the column follows the class label and the
-//! role of the output, wherever a version has them.
+//! The text in a binding file is resolved once, when the binding is applied. From then on the column follows
+//! the class label and the role of the output, wherever a version has them.
 
 use std::fmt;
 
@@ -12,8 +12,8 @@ use embergrid_base::types::{
     Error, Result, canonical_label, class_number, is_same_class, named_class, nearest,
 };
 
-/// One value that a model gives for a row, such as the probability of the class `fraud`, or an embedding. It is displayed as a binding
-/// file names it.
+/// One value that a model gives for a row, such as the probability of the class `fraud`, or an embedding. It
+/// is displayed as a binding file names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quantity {
     role: OutputRole,
@@ -44,14 +44,16 @@ pub struct Location {
     pub output: usize,
     /// The index of the element in a row of that output; of a vector, the first.
     pub element: usize,
-    /// Whether the quantity is one minus that element. A vector then has both: the complement, and the element.
+    /// Whether the quantity is one minus that element. A vector then has both: the complement, and the
+    /// element.
     pub is_complement: bool,
     /// The length of the quantity, if it is a vector.
     pub vector_len: Option<u32>,
 }
 
 impl Quantity {
-    /// The quantity at this position among the [labels](OutputSignature::labels) of one of a model's `outputs`.
+    /// The quantity at this position among the [labels](OutputSignature::labels) of one of a model's
+    /// `outputs`.
     pub fn new(output: &OutputSignature, at: usize, outputs: &[OutputSignature]) -> Quantity {
         let has_labels = output.role == OutputRole::Probabilities || !output.is_numbered();
         let element = match output.labels().nth(at) {
@@ -64,8 +66,8 @@ impl Quantity {
         Quantity { role: output.role, output: output.name.clone(), is_standard, element }
     }
 
-    /// Resolves `output.label`, `output[index]`, or `output` alone where it has one element. The output goes by its standard name or by
-    /// its name in the graph.
+    /// Resolves `output.label`, `output[index]`, or `output` alone where it has one element. The output goes
+    /// by its standard name or by its name in the graph.
     pub fn select(text: &str, model: &ModelVersion) -> Result<Quantity> {
         let views = View::all(&model.outputs);
         let select = |view: &View<'_>| {
@@ -75,11 +77,13 @@ impl Quantity {
         views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
     }
 
-    /// Resolves the name of an output of several floats to all of them, as a vector, and any other text as [`select`](Self::select) does.
+    /// Resolves the name of an output of several floats to all of them, as a vector, and any other text as
+    /// [`select`](Self::select) does.
     pub fn select_any(text: &str, model: &ModelVersion) -> Result<Quantity> {
         let is_vector = |view: &View<'_>| {
             let has_floats = matches!(view.output.kind, ElementKind::F32 | ElementKind::F64);
-            // A sigmoid's own name stands for its one number, even if that is also the standard name of both classes.
+            // A sigmoid's own name stands for its one number, even if that is also the standard name of both
+            // classes.
             let is_one_number = view.output.name == text && view.output.elements.len() == 1;
             view.name == text && has_floats && view.labels().nth(1).is_some() && !is_one_number
         };
@@ -94,7 +98,8 @@ impl Quantity {
         })
     }
 
-    /// As [`select_any`](Self::select_any), for a score column. Refuses a position if the column is named like another class.
+    /// As [`select_any`](Self::select_any), for a score column. Refuses a position if the column is named
+    /// like another class.
     pub(super) fn select_for(column: &str, text: &str, model: &ModelVersion) -> Result<Quantity> {
         let quantity = Quantity::select_any(text, model)?;
         if !quantity.is_text_by_position(text) {
@@ -212,7 +217,8 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// An output under one of its names. The standard name has all classes, the name in the graph only the elements of the tensor.
+/// An output under one of its names. The standard name has all classes, the name in the graph only the
+/// elements of the tensor.
 struct View<'a> {
     name: &'a str,
     output: &'a OutputSignature,
@@ -253,7 +259,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// The number of labels, if they only count from 0, as boosters, networks and label encoders do whatever the classes are.
+/// The number of labels, if they only count from 0, as boosters, networks and label encoders do whatever the
+/// classes are.
 fn numbering(output: &OutputSignature) -> Option<usize> {
     let count = output.labels().count();
     output.labels().all(|label| class_number(label).is_some_and(|number| number < count)).then_some(count)

@@ -1,4 +1,5 @@
-//! The part of a configuration that is about disks: former holders, and the recovery from their copies (protocol rules 40 to 42).
+//! The part of a configuration that is about disks: former holders, and the recovery from their copies
+//! (protocol rules 40 to 42).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use super::{Catalog, Configuration};
 pub struct FormerHolder {
     /// The node.
     pub node: NodeId,
-    /// The partition is not known to have committed without it, so its copy may be the newest. A recovery waits for it.
+    /// The partition is not known to have committed without it, so its copy may be the newest. A recovery
+    /// waits for it.
     pub is_awaited: bool,
     /// Its offer for a recovery, made once no replica is in sync.
     pub offer: Option<Offer>,
@@ -39,7 +41,8 @@ impl FormerHolder {
 }
 
 impl Catalog {
-    /// The nodes whose copies have committed entries that their partitions lack, with the number of those partitions.
+    /// The nodes whose copies have committed entries that their partitions lack, with the number of those
+    /// partitions.
     pub fn diverged(&self) -> BTreeMap<NodeId, usize> {
         let mut nodes = BTreeMap::new();
         let former = self.configurations.iter().flat_map(|held| &held.former);

@@ -1,4 +1,5 @@
-//! Planned restarts (protocol rule 48): the cluster waits for a node instead of copying its replicas elsewhere.
+//! Planned restarts (protocol rule 48): the cluster waits for a node instead of copying its replicas
+//! elsewhere.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,8 @@ impl Catalog {
         self.restart.is_some_and(|restart| restart.node == node)
     }
 
-    /// Whether a partition waits for the restarting node, which has left it. A partition that cannot commit does not wait.
+    /// Whether a partition waits for the restarting node, which has left it. A partition that cannot commit
+    /// does not wait.
     pub(super) fn awaits_restart(&self, held: &Configuration) -> bool {
         let has_left = |node| held.former_holder(node).is_some() && held.replica_at(node).is_none();
         self.restart.is_some_and(|restart| has_left(restart.node) && !held.protects_copy(restart.node))
@@ -33,8 +35,8 @@ impl Catalog {
             && !Mutant::CopiesDuringRestart.is_on()
     }
 
-    /// Whether a partition needs another replica before the restarting node stops, because it could not commit without
-    /// one. A hand-over comes first, where there is a backup to take the role.
+    /// Whether a partition needs another replica before the restarting node stops, because it could not
+    /// commit without one. A hand-over comes first, where there is a backup to take the role.
     pub(super) fn blocks_restart(&self, held: &Configuration) -> bool {
         let is_stopping = |node| self.is_restarting(node) && !self.stays(node);
         let staying = held.in_sync.iter().filter(|replica| self.stays(replica.node)).count();

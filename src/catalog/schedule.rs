@@ -1,4 +1,5 @@
-//! Backup schedules (protocol rule 103). The catalog has the last complete backup of each, so any node can tell that one is due.
+//! Backup schedules (protocol rule 103). The catalog has the last complete backup of each, so any node can
+//! tell that one is due.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -56,7 +57,8 @@ impl Catalog {
         &self.stored.schedules
     }
 
-    /// The node that takes the backups of a schedule; none if no node can. It is placed as a connector is (protocol rule 75).
+    /// The node that takes the backups of a schedule; none if no node can. It is placed as a connector is
+    /// (protocol rule 75).
     pub fn backup_node(&self, schedule: &BackupSchedule) -> Option<NodeId> {
         let Digest([low, high, ..]) = Digest::of(schedule.name.as_bytes());
         self.task_node(u16::from_le_bytes([low, high]).into(), &schedule.spec.connection)
@@ -70,7 +72,8 @@ impl Catalog {
     ) -> Result<()> {
         let schedule =
             Arc::make_mut(self.stored.schedules.get_mut(name).ok_or_else(|| unknown("backup", name))?);
-        // A node that has lost the schedule may report late. A record that is further ahead is from a wrong clock.
+        // A node that has lost the schedule may report late. A record that is further ahead is from a wrong
+        // clock.
         let is_overtaken = |new: &CompleteBackup| {
             schedule.last.as_ref().is_some_and(|last| {
                 (1..=schedule.cadence.every_ms).contains(&last.at.0.saturating_sub(new.at.0))

@@ -1,4 +1,5 @@
-//! Counts of outcomes, rules and labels. As a reference for drift they are small enough for the catalog, unlike histograms.
+//! Counts of outcomes, rules and labels. As a reference for drift they are small enough for the catalog,
+//! unlike histograms.
 
 use std::{collections::BTreeMap, iter::Sum, sync::Arc};
 

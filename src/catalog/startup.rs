@@ -17,8 +17,9 @@ pub enum Holdup {
 }
 
 impl ClusterHealth {
-    /// The reason why a node blocks a rollout, if any. Partitions without a current copy on a live node do not count: waiting
-    /// would not help them. Lack of memory still blocks, because the next stop would lose rows.
+    /// The reason why a node blocks a rollout, if any. Partitions without a current copy on a live node do
+    /// not count: waiting would not help them. Lack of memory still blocks, because the next stop would lose
+    /// rows.
     pub fn holdup(&self, catalog: &Catalog, node: NodeId) -> Option<Holdup> {
         let is_up = |node: NodeId| self.node(node).is_up();
         let has_copy = |held: &&Configuration| {

@@ -27,7 +27,8 @@ pub struct Catalog {
     pub placement: PlacementVersion,
     /// Increases by one with every change of jobs.
     pub jobs_version: JobsVersion,
-    /// Increases by one whenever a sink reports its position or a scheduled backup ends, which leaves `version` as it is.
+    /// Increases by one whenever a sink reports its position or a scheduled backup ends, which leaves
+    /// `version` as it is.
     pub connectors_version: ConnectorsVersion,
     /// The cluster's random id; zero before the cluster is founded.
     pub cluster: u64,
@@ -241,8 +242,8 @@ impl Catalog {
         !self.users.is_empty()
     }
 
-    /// The authorities that clients should trust: the one that signs the certificates of nodes, and the one that will, if it is
-    /// announced. None before the first node has made one.
+    /// The authorities that clients should trust: the one that signs the certificates of nodes, and the one
+    /// that will, if it is announced. None before the first node has made one.
     pub fn authorities(&self) -> &[Arc<Authority>] {
         &self.authorities
     }

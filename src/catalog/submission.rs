@@ -32,7 +32,8 @@ pub enum Submission {
     Plain(Command),
     /// A command that takes effect once, however often it is in the log.
     Once(SubmissionId, Command),
-    /// A fence: unless the command has been applied, it never is, and its response is [`Response::Withdrawn`].
+    /// A fence: unless the command has been applied, it never is, and its response is
+    /// [`Response::Withdrawn`].
     Withdrawal(SubmissionId),
 }
 
@@ -52,7 +53,8 @@ impl From<Command> for Submission {
     }
 }
 
-/// The responses to the latest submissions that have an id. They are part of the replicated state, and of its snapshots.
+/// The responses to the latest submissions that have an id. They are part of the replicated state, and of its
+/// snapshots.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ResponseCache {
     /// In the order of the log.
@@ -113,7 +115,8 @@ impl Serialize for Submission {
     }
 }
 
-// Not `untagged`, which buffers its input and then cannot read the maps with numbers as keys that commands hold.
+// Not `untagged`, which buffers its input and then cannot read the maps with numbers as keys that commands
+// hold.
 impl<'de> Deserialize<'de> for Submission {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         deserializer.deserialize_any(ByShape)

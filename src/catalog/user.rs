@@ -144,7 +144,8 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
 }
 
 impl Action<'_> {
-    /// The name of the map, model, processor or connection, truncated if it is long: it comes from the client.
+    /// The name of the map, model, processor or connection, truncated if it is long: it comes from the
+    /// client.
     pub fn subject(&self) -> Option<String> {
         let name = match self {
             Action::Connect | Action::Monitor | Action::Operate => return None,

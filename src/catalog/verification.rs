@@ -1,7 +1,7 @@
 //! Verifications: their findings, and their schedule.
 //!
-//! The records of a map's recent verifications are the only state. Every node reads from them the metrics, and whether the next
-//! one is due.
+//! The records of a map's recent verifications are the only state. Every node reads from them the metrics,
+//! and whether the next one is due.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -95,8 +95,8 @@ impl Catalog {
         self.jobs().filter(move |job| job.map == map && job.is_verification())
     }
 
-    /// The request for a scheduled verification of a map, if one is due. It has no user, because it changes nothing, and its report
-    /// is shown only to those who may read the map.
+    /// The request for a scheduled verification of a map, if one is due. It has no user, because it changes
+    /// nothing, and its report is shown only to those who may read the map.
     pub fn due_verification(&self, map: &Map, now: Timestamp) -> Option<NewJob> {
         let settings = map.rolling.as_ref()?.verify;
         let cadence = Cadence { every_ms: settings.every_ms?, offset_ms: settings.offset_ms };

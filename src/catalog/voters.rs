@@ -1,16 +1,17 @@
 //! Chooses the voters of the control group.
 //!
 //! Up to five nodes vote, an odd number where possible: four voters tolerate no more failures than three. A
-//! voter that is down is replaced as soon as a live node can take over. It is removed without replacement only if it has been down
-//! for long, and that leaves a smaller odd number of voters, all of them live.
+//! voter that is down is replaced as soon as a live node can take over. It is removed without replacement
+//! only if it has been down for long, and that leaves a smaller odd number of voters, all of them live.
 //!
 //! A draining voter is replaced too. Without a replacement it keeps its vote for its return, provided the
 //! others are a majority without it. Otherwise the live voters continue alone: of two nodes, the one that
 //! stays.
 //!
-//! The votes are spread as evenly as possible over the zones of the live nodes. If five voters would not survive the loss of a
-//! zone but three would, only three vote. A vote moves only to a node that has the log, in one change of membership, so the
-//! number of live voters does not drop on the way. The leader's vote never moves for this: some even spread includes it.
+//! The votes are spread as evenly as possible over the zones of the live nodes. If five voters would not
+//! survive the loss of a zone but three would, only three vote. A vote moves only to a node that has the log,
+//! in one change of membership, so the number of live voters does not drop on the way. The leader's vote
+//! never moves for this: some even spread includes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub enum Standing {
     Ready,
     /// Not known to be down, but not caught up.
     Behind,
-    /// Down, but not for long, or drained because of a bad link. Some voters do not reach it, so a spare node is the better voter.
+    /// Down, but not for long, or drained because of a bad link. Some voters do not reach it, so a spare node
+    /// is the better voter.
     Silent,
     /// Down for so long that it should lose its vote even without a replacement.
     Dead,
@@ -47,7 +49,8 @@ pub enum Change {
 }
 
 /// Decides the next change. `voters` has two sets during joint consensus, `nodes` are all Raft members
-/// including learners, and `members` are the nodes in the catalog. `leader` affects only which votes move between zones.
+/// including learners, and `members` are the nodes in the catalog. `leader` affects only which votes move
+/// between zones.
 pub fn next(
     voters: &[BTreeSet<NodeId>],
     nodes: &BTreeSet<NodeId>,
@@ -134,7 +137,8 @@ impl ZoneSpread<'_> {
                 Some(Standing::Ready | Standing::Behind) => {
                     candidates.insert(*voter);
                 }
-                // It keeps its vote for its return, as in a rolling restart. No spare node is left, or it would be replaced.
+                // It keeps its vote for its return, as in a rolling restart. No spare node is left, or it
+                // would be replaced.
                 Some(Standing::Silent | Standing::Leaving) => return planned,
                 Some(Standing::Dead) | None => {}
             }
@@ -145,14 +149,15 @@ impl ZoneSpread<'_> {
             return voters;
         }
 
-        // With nodes in the zones a, a, a, b and c, five voters stop with the zone a, but one voter in each zone does not.
+        // With nodes in the zones a, a, a, b and c, five voters stop with the zone a, but one voter in each
+        // zone does not.
         let Some(fewer) = self.choose(&candidates, MIN_FAULT_TOLERANT_VOTERS) else { return voters };
         let is_safe_change = fewer == *self.present || fewer.iter().all(|node| self.is_ready(*node));
         if is_safe_change && self.survives_any_zone(&fewer, &candidates) { fewer } else { voters }
     }
 
-    /// Chooses `count` voters, each from a zone with the fewest votes so far. Ties go to the present voters, so that an even
-    /// spread stays as it is. Returns `None` if there are too few candidates.
+    /// Chooses `count` voters, each from a zone with the fewest votes so far. Ties go to the present voters,
+    /// so that an even spread stays as it is. Returns `None` if there are too few candidates.
     fn choose(&self, candidates: &BTreeSet<NodeId>, count: usize) -> Option<BTreeSet<NodeId>> {
         let mut chosen = Vec::new();
         while chosen.len() < count {
@@ -191,7 +196,8 @@ pub(super) fn in_critical_zones(
     live_voters.iter().copied().filter(is_critical).collect()
 }
 
-/// Whether a live node is yet to get a vote, given the `silent` nodes. Until then the group survives fewer failures than it could.
+/// Whether a live node is yet to get a vote, given the `silent` nodes. Until then the group survives fewer
+/// failures than it could.
 pub fn lacks_voter(voters: &[BTreeSet<NodeId>], catalog: &Catalog, silent: &BTreeSet<NodeId>) -> bool {
     let standing = |member: &Member| match member.is_up() && !silent.contains(&member.node.id) {
         false => Standing::Silent,
@@ -268,7 +274,8 @@ mod tests {
         Zones::new((0..letters.len()).map(|at| (NodeId(at as u64 + 1), &letters[at..=at])))
     }
 
-    /// The next voters under the leader 1. The nodes are in these zones, and ready unless `others` has their standing.
+    /// The next voters under the leader 1. The nodes are in these zones, and ready unless `others` has their
+    /// standing.
     fn spread(letters: &str, voters: &[u64], others: &[(u64, Standing)]) -> Option<Vec<u64>> {
         let ready = (1..=letters.len() as u64).map(|id| (id, Ready));
         let members: Vec<_> = ready.chain(others.iter().copied()).collect();

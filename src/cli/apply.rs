@@ -18,23 +18,27 @@ use embergrid_base::types::{self, Error, MAX_DOCUMENT_BYTES};
 
 /// Create or update maps, users and other resources from files, atomically.
 ///
-/// A file holds any number of resources as `[KIND.NAME]`; schema files and binding files are accepted too. All are checked first, and
-/// applied in the order of their dependencies. Resources that the files leave out stay as they are. No row or column is dropped, but
-/// a new or shorter `max_idle` lets stored rows expire. The access token of a new user is printed once.
+/// A file holds any number of resources as `[KIND.NAME]`; schema files and binding files are accepted too.
+/// All are checked first, and applied in the order of their dependencies. Resources that the files leave out
+/// stay as they are. No row or column is dropped, but a new or shorter `max_idle` lets stored rows expire.
+/// The access token of a new user is printed once.
 ///
-/// Files are applied as written: an old output of `get` moves aliases back and creates deleted users again. Check with `--dry-run`.
+/// Files are applied as written: an old output of `get` moves aliases back and creates deleted users again.
+/// Check with `--dry-run`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid apply -f grid.toml --dry-run")]
 pub(super) struct Apply {
-    /// A TOML or JSON file, a directory, or `-` for stdin. Repeat it for more. Of a directory, `*.toml` and `*.json` are read,
-    /// without hidden files and subdirectories.
+    /// A TOML or JSON file, a directory, or `-` for stdin. Repeat it for more. Of a directory, `*.toml` and
+    /// `*.json` are read, without hidden files and subdirectories.
     #[arg(short, long = "file", value_name = "FILE_OR_DIRECTORY", required = true)]
     files: Vec<PathBuf>,
-    /// Check everything and print the differences and the first rows of new or changed sources, but change nothing.
+    /// Check everything and print the differences and the first rows of new or changed sources, but change
+    /// nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Accept a change after which a binding cannot be rolled back or another model version fills a vector column,
-    /// the conversion of a map with rows between state and events, and a source that reads records again although they may then count twice in rolling features.
+    /// Accept a change after which a binding cannot be rolled back or another model version fills a vector
+    /// column, the conversion of a map with rows between state and events, and a source that reads records
+    /// again although they may then count twice in rolling features.
     #[arg(long)]
     force: bool,
 }
@@ -73,7 +77,8 @@ impl Apply {
     }
 }
 
-/// The TOML and JSON files in a directory, sorted; else the path itself. Subdirectories are skipped with a note.
+/// The TOML and JSON files in a directory, sorted; else the path itself. Subdirectories are skipped with a
+/// note.
 fn files_at(path: &Path, output: Output) -> types::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);

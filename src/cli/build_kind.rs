@@ -1,4 +1,5 @@
-//! Debug and release builds: the README's first command makes a debug build, whose speed must not be taken for the product's.
+//! Debug and release builds: the README's first command makes a debug build, whose speed must not be taken
+//! for the product's.
 
 use super::output::Output;
 

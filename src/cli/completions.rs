@@ -8,8 +8,8 @@ use super::{Cli, command_env::CommandEnv, failure::Result};
 
 /// Print a script that completes commands and options in a shell.
 ///
-/// Load it in the shell's startup file: with `eval "$(embergrid completions bash)"` in bash, likewise in zsh after `compinit`, and with
-/// `embergrid completions fish | source` in fish.
+/// Load it in the shell's startup file: with `eval "$(embergrid completions bash)"` in bash, likewise in zsh
+/// after `compinit`, and with `embergrid completions fish | source` in fish.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid completions zsh")]
 pub(super) struct Completions {

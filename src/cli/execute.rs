@@ -14,8 +14,8 @@ use embergrid_client::Row;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///
-/// With `WHERE condition` after the assignments, a row that does not satisfy it is a conflict, and stays as it is.
-/// For all rows that satisfy a condition, see `embergrid job update`.
+/// With `WHERE condition` after the assignments, a row that does not satisfy it is a conflict, and stays as
+/// it is. For all rows that satisfy a condition, see `embergrid job update`.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "embergrid execute [OPTIONS] <MAP> <KEY>... <UPDATE>",
@@ -24,7 +24,8 @@ use embergrid_client::Row;
 pub(super) struct Execute {
     /// The map's name.
     map: String,
-    /// The keys of the rows, then `SET column = expression, ..`. Write `--` before them if a text begins with a hyphen.
+    /// The keys of the rows, then `SET column = expression, ..`. Write `--` before them if a text begins with
+    /// a hyphen.
     // One list, because clap takes any value before an option for the last positional argument.
     #[arg(value_name = "KEYS_AND_UPDATE", required = true, allow_negative_numbers = true)]
     words: Vec<String>,

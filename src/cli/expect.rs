@@ -1,4 +1,5 @@
-//! `--expect`: compares a model's outputs with columns that hold predictions from the library that trained it.
+//! `--expect`: compares a model's outputs with columns that hold predictions from the library that trained
+//! it.
 //!
 //! Either the columns hold numbers, as from `predict_proba`, or one column holds classes, as from `predict`.
 //! The two cases can be told apart only after the last row, so both comparisons run.
@@ -16,7 +17,8 @@ pub(super) const TOLERANCE: Tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
 /// The maximum number of rows in a report.
 const SHOWN: usize = 10;
 
-/// A comparison in progress. Indices refer to the concatenated elements of a row's outputs, in the model's order.
+/// A comparison in progress. Indices refer to the concatenated elements of a row's outputs, in the model's
+/// order.
 pub(super) struct Comparison {
     columns: Vec<String>,
     tolerance: Tolerance,
@@ -89,7 +91,8 @@ impl Comparison {
         }
     }
 
-    /// Compares one row. `scores` is in index order, `expected` in column order; `row` names the row in the report.
+    /// Compares one row. `scores` is in index order, `expected` in column order; `row` names the row in the
+    /// report.
     pub(super) fn add(&mut self, row: &str, scores: &[Value], expected: &[Value]) {
         let scores: Vec<String> = scores.iter().map(text).collect();
         let expected: Vec<String> = expected.iter().map(text).collect();

@@ -53,7 +53,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Converts errors of stdout. File errors must include the path instead: see [`read_text`](super::command_env::read_text).
+/// Converts errors of stdout. File errors must include the path instead: see
+/// [`read_text`](super::command_env::read_text).
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {

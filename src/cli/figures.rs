@@ -14,7 +14,8 @@ pub(super) fn whole(number: f64) -> String {
     format!("{:.0}", HumanFloatCount(number))
 }
 
-/// A latency in microseconds, always shown in milliseconds so that latencies compare at a glance: `0.142 ms`, `12.3 ms`.
+/// A latency in microseconds, always shown in milliseconds so that latencies compare at a glance: `0.142 ms`,
+/// `12.3 ms`.
 pub(super) fn latency(us: f64) -> String {
     format!("{} ms", significant(us / 1e3))
 }

@@ -9,7 +9,8 @@ use embergrid_api::resource::toml_file;
 
 /// Print resources as a file that `embergrid apply` accepts, each with its status in comments.
 ///
-/// It shows only what the caller may see, and no access token. With `--json`, a resource has `kind`, `name`, `spec` and `status`.
+/// It shows only what the caller may see, and no access token. With `--json`, a resource has `kind`, `name`,
+/// `spec` and `status`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid get map screening")]
 pub(super) struct Get {

@@ -20,7 +20,8 @@ const MAX_BYTES: u64 = 64 << 10;
 
 /// Check the health of a node, for container engines and scripts. Exit code 0 means that the check passed.
 ///
-/// Only the first address is checked. The check uses HTTP, because a node that is up but not ready serves little else.
+/// Only the first address is checked. The check uses HTTP, because a node that is up but not ready serves
+/// little else.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid health safe-to-stop")]
 pub(super) struct Health {
@@ -35,7 +36,8 @@ enum Question {
     Live,
     /// The node can serve reads and writes for at least some rows.
     Ready,
-    /// A rollout may continue: the node's replicas are complete, and no partition lacks a replica that it could have.
+    /// A rollout may continue: the node's replicas are complete, and no partition lacks a replica that it
+    /// could have.
     Started,
     /// The node can be stopped: no row would be lost, and the other nodes would keep running.
     SafeToStop,

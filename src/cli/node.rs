@@ -17,7 +17,8 @@ use crate::config::{Flags, Settings, unread_variables};
 use embergrid_node::runtime::{self, ReplicaCounts};
 use embergrid_server::Server;
 
-/// File descriptors reserved for peers, threads, models and closing connections. The rest, and at least a quarter, are for clients.
+/// File descriptors reserved for peers, threads, models and closing connections. The rest, and at least a
+/// quarter, are for clients.
 const OWN_FILES: usize = 256;
 
 /// Run a node until Ctrl-C or SIGTERM; a second signal stops it immediately.

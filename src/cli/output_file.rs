@@ -14,7 +14,8 @@ use tempfile::NamedTempFile;
 /// The maximum length of a chain of symbolic links, as in Linux.
 const MAX_LINKS: usize = 40;
 
-/// A file that a command writes. Dropping it without [`commit`](Self::commit) leaves the earlier file as it was.
+/// A file that a command writes. Dropping it without [`commit`](Self::commit) leaves the earlier file as it
+/// was.
 #[derive(Debug)]
 pub(super) enum OutputFile {
     /// A pipe, device or descriptor, which is written directly.

@@ -14,8 +14,8 @@ use embergrid_client::Sql;
 #[derive(Debug, Args)]
 #[group(skip)]
 pub(super) struct Params {
-    /// The value of the placeholder `:NAME`; repeat it for more. VALUE is JSON if it parses as JSON, such as `17`, `"17"` or
-    /// `["DE", "FR"]`, and text otherwise.
+    /// The value of the placeholder `:NAME`; repeat it for more. VALUE is JSON if it parses as JSON, such as
+    /// `17`, `"17"` or `["DE", "FR"]`, and text otherwise.
     #[arg(long = "param", value_name = "NAME=VALUE")]
     params: Vec<String>,
 }

@@ -29,7 +29,8 @@ fn reference_of_commands() {
     expect_file!["../docs/reference/commands.md"].assert_eq(&page);
 }
 
-/// Writes a section for a command and each of its subcommands. A mere group, which has no operands, gets none.
+/// Writes a section for a command and each of its subcommands. A mere group, which has no operands, gets
+/// none.
 fn describe(page: &mut String, command: &Command) -> fmt::Result {
     if !command.has_subcommands() || command.get_positionals().next().is_some() {
         section(page, command)?;

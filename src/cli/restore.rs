@@ -13,15 +13,17 @@ use embergrid_client::{RestoreScope, Restored};
 
 /// Restore a backup into a new cluster of any size, or one of its maps into a running cluster.
 ///
-/// Rows keep their scores, decisions and expiry times. What is being restored refuses reads and writes until the restore
-/// is done. If it is interrupted, run it again, or cancel it with `--abort`.
+/// Rows keep their scores, decisions and expiry times. What is being restored refuses reads and writes until
+/// the restore is done. If it is interrupted, run it again, or cancel it with `--abort`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid restore ./backups/monday --map payments --as payments-monday")]
 pub(super) struct Restore {
-    /// The directory of a backup, or s3://BUCKET/PREFIX, with the credentials in the environment variables of AWS.
+    /// The directory of a backup, or s3://BUCKET/PREFIX, with the credentials in the environment variables of
+    /// AWS.
     #[arg(required_unless_present = "abort")]
     location: Option<String>,
-    /// Restore only this map, with its windows, bindings and models. Other maps are served meanwhile, and no user changes.
+    /// Restore only this map, with its windows, bindings and models. Other maps are served meanwhile, and no
+    /// user changes.
     #[arg(long, conflicts_with = "abort")]
     map: Option<String>,
     /// Another name for that map. Its bindings and its latest map get this name as a prefix.

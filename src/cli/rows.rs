@@ -71,7 +71,8 @@ pub(super) struct DialectArgs {
     /// The unit of numeric Unix timestamps: `s`, `ms`, `us` or `ns` [default: `ms`, if that is plausible].
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
-    /// The file's encoding, such as `windows-1252` [default: UTF-8, or UTF-16 if the file has a byte order mark].
+    /// The file's encoding, such as `windows-1252` [default: UTF-8, or UTF-16 if the file has a byte order
+    /// mark].
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
 }

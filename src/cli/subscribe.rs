@@ -45,7 +45,8 @@ pub(super) struct Subscribe {
     /// Resume after this token. `--json` prints a token with the last event of each batch.
     #[arg(long, value_name = "TOKEN")]
     from: Option<String>,
-    /// Skip the initial snapshot, and begin with the next change. An `overrun` is still followed by the rows of its partition.
+    /// Skip the initial snapshot, and begin with the next change. An `overrun` is still followed by the rows
+    /// of its partition.
     #[arg(long, conflicts_with = "from")]
     no_snapshot: bool,
     /// Stop after this many row events; markers are not counted.
@@ -136,7 +137,8 @@ impl Subscribe {
     }
 }
 
-/// The JSON form of an event with a row. Over HTTP, `event` and `token` are the name and the id of a server-sent event.
+/// The JSON form of an event with a row. Over HTTP, `event` and `token` are the name and the id of a
+/// server-sent event.
 #[derive(Serialize)]
 struct RowEvent<'a> {
     event: &'a str,
@@ -166,7 +168,8 @@ fn print_change(env: &CommandEnv, key: &Key, event: &Event) -> Result {
     Ok(env.output.answer(&object, text)?)
 }
 
-/// Prints an event without a row. In JSON it has the members of a change, so that one parser reads every line.
+/// Prints an event without a row. In JSON it has the members of a change, so that one parser reads every
+/// line.
 fn print_marker(env: &CommandEnv, event: &Event) -> Result {
     let name = event.kind.name();
     let text = match event.kind {

@@ -48,7 +48,8 @@ pub(super) fn refuse_urls(matches: &ArgMatches) -> Result<(), clap::Error> {
     matches.subcommand().map_or(Ok(()), |(_, matches)| refuse_urls(matches))
 }
 
-/// Splits clap's text into the error (its first paragraph) and a hint (the usage and the pointer to `--help`).
+/// Splits clap's text into the error (its first paragraph) and a hint (the usage and the pointer to
+/// `--help`).
 fn split(text: &str) -> (&str, &str) {
     let text = text.trim().trim_start_matches("error: ");
     text.split_once("\n\n").unwrap_or((text, "see --help"))

@@ -9,7 +9,8 @@ use embergrid_api::{
 use embergrid_base::types::Result;
 
 impl Client {
-    /// Makes an [administrative call](crate::admin). If its outcome is unknown, it is repeated only if its [`Effect`] allows that.
+    /// Makes an [administrative call](crate::admin). If its outcome is unknown, it is repeated only if its
+    /// [`Effect`] allows that.
     ///
     /// # Examples
     /// ```no_run
@@ -26,7 +27,8 @@ impl Client {
         self.call_as(C::INFO.effect, request).await
     }
 
-    /// Like [`call`](Self::call), for the name of a call and the JSON of its request. Returns the JSON of the reply.
+    /// Like [`call`](Self::call), for the name of a call and the JSON of its request. Returns the JSON of the
+    /// reply.
     pub async fn call_json(&self, name: &str, request: String) -> Result<String> {
         self.send_call(name, CallInfo::named(name)?.effect, request).await
     }

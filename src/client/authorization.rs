@@ -12,7 +12,8 @@ use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor}
 use super::Options;
 use embergrid_base::types::{AccessToken, Class, Error, Result};
 
-/// The source of a client's access token. A file or a supplier is read for each new call and stream, so its token can be rotated.
+/// The source of a client's access token. A file or a supplier is read for each new call and stream, so its
+/// token can be rotated.
 #[derive(Clone)]
 pub enum TokenSource {
     /// A token that does not change.
@@ -52,7 +53,8 @@ impl fmt::Debug for TokenSource {
 /// Adds the client's access token to calls, if it has one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authorization {
-    /// The header for the token with which the connection was opened. It stands in while a token file is being replaced.
+    /// The header for the token with which the connection was opened. It stands in while a token file is
+    /// being replaced.
     header: Option<AsciiMetadataValue>,
     /// The source of a token that can change. Each call reads it; the operations of a session are one call.
     rotating: Option<TokenSource>,
@@ -104,7 +106,8 @@ impl Options {
         self.token.as_ref().filter(|source| !matches!(source, TokenSource::Fixed(_)))
     }
 
-    /// Classifies the end of a stream. If its token has expired, its source may have a new one, so the stream is worth opening again.
+    /// Classifies the end of a stream. If its token has expired, its source may have a new one, so the stream
+    /// is worth opening again.
     pub(super) fn stream_error(&self, error: Error) -> Error {
         let may_be_rotated = error.class == Class::Unauthenticated && self.rotating_token().is_some();
         if may_be_rotated { Error { class: Class::Unavailable, ..error } } else { error }

@@ -11,13 +11,14 @@ use embergrid_base::types::{Error, Result};
 /// Flow control windows of a call and of a connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// Keep-alive: a silent connection is pinged, and closed if the ping is not answered. Together they take much less than the
-/// timeout of an operation, which leaves time to retry it on another connection.
+/// Keep-alive: a silent connection is pinged, and closed if the ping is not answered. Together they take much
+/// less than the timeout of an operation, which leaves time to retry it on another connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes end a frame with the reply that exceeds the limit.
 const REPLY_FRAME_BYTES: usize = 2 * MAX_FRAME_BYTES;
-/// The longest reply to an administrative call. A revision log may have 16 MiB, beside the revisions that are in use.
+/// The longest reply to an administrative call. A revision log may have 16 MiB, beside the revisions that are
+/// in use.
 const ADMIN_REPLY_BYTES: usize = 32 << 20;
 
 /// A connection to a node. Every call over it carries the client's access token.

@@ -20,8 +20,8 @@ use embergrid_base::{
     types::{Error, Result},
 };
 
-/// The body of an `async fn` is compiled in each crate that polls it. A function that returns this type is compiled once, in the
-/// SDK, with the tasks that it spawns.
+/// The body of an `async fn` is compiled in each crate that polls it. A function that returns this type is
+/// compiled once, in the SDK, with the tasks that it spawns.
 pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A client of a cluster. Cheap to clone: clones share their connections.
@@ -38,7 +38,8 @@ struct Inner {
     /// At least one.
     connections: Vec<Connection>,
     options: Arc<Options>,
-    /// Set once the channel and all connections have reached a node. From then on they reconnect by themselves.
+    /// Set once the channel and all connections have reached a node. From then on they reconnect by
+    /// themselves.
     connected: OnceCell<()>,
     is_closed: watch::Sender<bool>,
     ordered_rows: OrderedRows,
@@ -46,8 +47,8 @@ struct Inner {
 }
 
 impl Client {
-    /// Connects to the cluster of the node at `address`, as `host:port`; several are separated by commas. It tries each
-    /// address once, and fails if no node answers: see [`new`](Self::new).
+    /// Connects to the cluster of the node at `address`, as `host:port`; several are separated by commas. It
+    /// tries each address once, and fails if no node answers: see [`new`](Self::new).
     ///
     /// # Examples
     /// ```no_run
@@ -82,8 +83,8 @@ impl Client {
         Ok(client)
     }
 
-    /// A client that connects when it is first used, so it can be made while the cluster is down. A call waits for a node until
-    /// [`Options::timeout`]; if it fails, the next one tries again.
+    /// A client that connects when it is first used, so it can be made while the cluster is down. A call
+    /// waits for a node until [`Options::timeout`]; if it fails, the next one tries again.
     ///
     /// # Errors
     /// `invalid` if the token file is a pipe with a malformed token.
@@ -109,8 +110,9 @@ impl Client {
         &self.inner.declined
     }
 
-    /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in flight, and ends all
-    /// subscriptions and sessions. Dropping the last clone and its maps ends the sessions too, without waiting.
+    /// Closes the client and all its clones: refuses new calls as `invalid`, waits for the row operations in
+    /// flight, and ends all subscriptions and sessions. Dropping the last clone and its maps ends the
+    /// sessions too, without waiting.
     pub async fn close(&self) {
         self.inner.is_closed.send_replace(true);
         self.inner.connections.iter().for_each(Connection::refuse_new_calls);
@@ -125,8 +127,8 @@ impl Client {
         *self.inner.is_closed.borrow()
     }
 
-    /// Describes a map in order to decode an answer. The caller may get to that after `close`, and a write that took effect must
-    /// not be refused then: a client of its own asks.
+    /// Describes a map in order to decode an answer. The caller may get to that after `close`, and a write
+    /// that took effect must not be refused then: a client of its own asks.
     pub(super) fn describe_for_answer<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Description>> {
         Box::pin(async move {
             match self.describe(name).await {
@@ -203,8 +205,8 @@ impl Client {
         &self.inner.unary
     }
 
-    /// Addresses of nodes: first those of connected nodes, then those that the user gave. Addresses that nodes advertise count
-    /// only once a connection has shown that they are reachable from here.
+    /// Addresses of nodes: first those of connected nodes, then those that the user gave. Addresses that
+    /// nodes advertise count only once a connection has shown that they are reachable from here.
     pub(super) fn known_addresses(&self) -> Vec<String> {
         let mut addresses = self.inner.connections.first().map(Connection::addresses).unwrap_or_default();
         for address in &self.inner.options.addresses {

@@ -1,11 +1,13 @@
-//! A cache of the statements that sessions have declined, so that a repeated scan does not take two round trips.
+//! A cache of the statements that sessions have declined, so that a repeated scan does not take two round
+//! trips.
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The size of the cache. It is direct-mapped: a text replaces another in its slot.
 const SLOTS: usize = 1_024;
-/// After so many runs as a stream, a text is offered to the session again: its parameters or its map may have changed.
+/// After so many runs as a stream, a text is offered to the session again: its parameters or its map may have
+/// changed.
 const SKIPPED_RUNS: u32 = 100;
 
 /// The texts that were declined lately.

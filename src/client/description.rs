@@ -26,7 +26,8 @@ pub struct Description {
     pub schema: Option<Arc<Schema>>,
     /// The bindings that score or decide its rows.
     pub bindings: Vec<Arc<Binding>>,
-    /// The columns that clients write and models or rules read, by their index in the schema. A bulk write must name them all.
+    /// The columns that clients write and models or rules read, by their index in the schema. A bulk write
+    /// must name them all.
     pub model_inputs: Vec<usize>,
     /// The column of event times, by its index in the schema, if it has rolling features.
     pub event_time: Option<usize>,

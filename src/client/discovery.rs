@@ -16,7 +16,8 @@ use crate::wire::{
 };
 use embergrid_base::types::{Error, Result};
 
-/// The delay between connection attempts. A node that was stopped or cut off accepts connections, and then is silent.
+/// The delay between connection attempts. A node that was stopped or cut off accepts connections, and then is
+/// silent.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 const CLIENT_CERTIFICATE: &str = "if the node has `tls.client_ca`, show a certificate of that CA: see EMBERGRID_CLIENT_CERT and EMBERGRID_CLIENT_KEY";
@@ -46,8 +47,9 @@ impl FailedAttempt {
     }
 }
 
-/// Staggered connection attempts, as in Happy Eyeballs (RFC 8305): the first node that answers wins. The next address is tried
-/// as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, the error names each address.
+/// Staggered connection attempts, as in Happy Eyeballs (RFC 8305): the first node that answers wins. The next
+/// address is tried as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, the error
+/// names each address.
 pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) -> Result<Found> {
     let mut failures = Vec::new();
     let mut addresses = addresses.iter();
@@ -70,8 +72,9 @@ pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) ->
     Err(combine(failures))
 }
 
-/// One error for all failed attempts. It begins with the most telling one, whose class and hint it has: a refusal that waiting
-/// does not cure, or else the answer of a node, such as one that has not joined its cluster yet.
+/// One error for all failed attempts. It begins with the most telling one, whose class and hint it has: a
+/// refusal that waiting does not cure, or else the answer of a node, such as one that has not joined its
+/// cluster yet.
 fn combine(mut failures: Vec<FailedAttempt>) -> Error {
     failures.sort_by_key(|failure| (failure.error.is_transient(), !failure.has_answered));
     let (first, others) = match failures.as_slice() {

@@ -10,15 +10,17 @@ use super::wire::v1;
 use crate::wire::{Packed, v1::op::Verb};
 use embergrid_base::{session::Operation, types::Key};
 
-/// The maximum size of an operation's per-attempt fields (tag, number and cluster) and of its length prefix in a frame.
+/// The maximum size of an operation's per-attempt fields (tag, number and cluster) and of its length prefix
+/// in a frame.
 const MAX_HEAD_BYTES: usize = 33;
 /// The maximum size of the fields `idempotency_key` and `occurrence`, without the bytes of the key.
 const MAX_KEYED_BYTES: usize = 13;
-/// The operations of one call share blocks of memory of this size, except for the first block and for longer operations.
+/// The operations of one call share blocks of memory of this size, except for the first block and for longer
+/// operations.
 const BLOCK_BYTES: usize = 4096;
 
-/// An encoded operation: the message `Op` without `tag`, `number` and `cluster`. For a statement: the key that routes it, which
-/// is not sent, and then the message `StatementOp` without `tag`.
+/// An encoded operation: the message `Op` without `tag`, `number` and `cluster`. For a statement: the key
+/// that routes it, which is not sent, and then the message `StatementOp` without `tag`.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedOp {
     bytes: Bytes,
@@ -32,7 +34,8 @@ pub(super) struct EncodedOp {
 }
 
 impl EncodedOp {
-    /// Encodes a statement. The session treats it as a read of `key`: it goes to that key's primary, and is retried likewise.
+    /// Encodes a statement. The session treats it as a read of `key`: it goes to that key's primary, and is
+    /// retried likewise.
     pub(super) fn statement(key: &Key, request: &v1::SqlRequest) -> Self {
         let key = key.packed();
         let mut bytes = Vec::with_capacity(key.len() + MAX_HEAD_BYTES + request.encoded_len());
@@ -94,7 +97,8 @@ pub(super) struct OpEncoder<'a> {
     /// The space that an operation needs beside its key and its verb.
     overhead_bytes: usize,
     block: BytesMut,
-    /// The minimum size of the next block. The first one has no spare capacity, as most calls have one operation.
+    /// The minimum size of the next block. The first one has no spare capacity, as most calls have one
+    /// operation.
     block_bytes: usize,
 }
 
@@ -104,7 +108,8 @@ impl<'a> OpEncoder<'a> {
         OpEncoder { map, idempotency_key, overhead_bytes, block: BytesMut::new(), block_bytes: 0 }
     }
 
-    /// Encodes one more operation. Its [occurrence](super::occurrences) is asked for only with an idempotency key.
+    /// Encodes one more operation. Its [occurrence](super::occurrences) is asked for only with an idempotency
+    /// key.
     pub(super) fn encode(&mut self, key: &[u8], verb: &Verb, occurrence: impl FnOnce() -> u32) -> EncodedOp {
         let bytes = self.overhead_bytes + key.len() + verb.encoded_len();
         if self.block.capacity() < bytes {

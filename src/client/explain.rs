@@ -11,12 +11,12 @@ use embergrid_base::{
 };
 
 impl Map {
-    /// Explains a score of a stored row, with the revision of the binding that computed it. `column` may be left out if the map has
-    /// only one score that is a float. It requires the grant `read`.
+    /// Explains a score of a stored row, with the revision of the binding that computed it. `column` may be
+    /// left out if the map has only one score that is a float. It requires the grant `read`.
     ///
     /// # Errors
-    /// `not_found` if the row or its score is absent, or if that revision or its model version is gone. `invalid` if the model needs
-    /// reference rows and was deployed without.
+    /// `not_found` if the row or its score is absent, or if that revision or its model version is gone.
+    /// `invalid` if the model needs reference rows and was deployed without.
     pub async fn explain(&self, key: impl IntoKey, column: Option<&str>) -> Result<Explanation> {
         let payload = v1::key::Payload::Packed(Bytes::copy_from_slice(key.into_key()?.packed()));
         let key = Some(v1::Key { payload: Some(payload), affinity: None });
@@ -35,10 +35,12 @@ impl Map {
 }
 
 impl Client {
-    /// Explains a score for packed rows that are not stored. Models, rows, errors and the grant are as in [`Client::predict`].
+    /// Explains a score for packed rows that are not stored. Models, rows, errors and the grant are as in
+    /// [`Client::predict`].
     ///
-    /// `score` is named as in a binding, such as `probabilities.fraud`. The default is the model's only score; with two classes, the
-    /// probability of the positive one. Of two texts, that is the one that the model is named like.
+    /// `score` is named as in a binding, such as `probabilities.fraud`. The default is the model's only
+    /// score; with two classes, the probability of the positive one. Of two texts, that is the one that the
+    /// model is named like.
     pub async fn explain(
         &self,
         model: &str,

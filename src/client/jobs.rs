@@ -8,8 +8,8 @@ use embergrid_api::{
 use embergrid_base::types::Result;
 
 impl Client {
-    /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or all. The scores behind
-    /// decisions stay.
+    /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or
+    /// all. The scores behind decisions stay.
     ///
     /// # Examples
     /// ```no_run
@@ -46,15 +46,16 @@ impl Client {
 }
 
 impl Map {
-    /// Starts a job that computes the features which were added to the map, and replays and scores the rows that were loaded as
-    /// history. If one is under way, it is returned, and covers the rows that were loaded until now.
+    /// Starts a job that computes the features which were added to the map, and replays and scores the rows
+    /// that were loaded as history. If one is under way, it is returned, and covers the rows that were loaded
+    /// until now.
     pub async fn start_backfill(&self) -> Result<Job> {
         self.request_backfill(false).await
     }
 
-    /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a replay of the map's
-    /// rows in the order of their event times. Lookups, scores, live window states, and values whose windows reach back to an
-    /// expired row stay.
+    /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a
+    /// replay of the map's rows in the order of their event times. Lookups, scores, live window states, and
+    /// values whose windows reach back to an expired row stay.
     ///
     /// # Errors
     /// `invalid` if the map has no windows.

@@ -1,9 +1,9 @@
 //! The client SDK: typed access to the maps of a cluster.
 //!
-//! All callers of a [`Client`] share its connections. Operations that are submitted at the same time are sent in one batch. A
-//! connection has a session and a stream to each node: an operation goes straight to the primary of its partition, or through
-//! another node while the primary cannot be reached. Writes are idempotent: a retry, after a broken stream or after a failover,
-//! takes effect at most once.
+//! All callers of a [`Client`] share its connections. Operations that are submitted at the same time are sent
+//! in one batch. A connection has a session and a stream to each node: an operation goes straight to the
+//! primary of its partition, or through another node while the primary cannot be reached. Writes are
+//! idempotent: a retry, after a broken stream or after a failover, takes effect at most once.
 //!
 //! | to | call |
 //! |---|---|

@@ -27,8 +27,9 @@ use embergrid_base::{
 
 /// A map. Cheap to clone.
 ///
-/// The handle belongs to one map of one cluster. If that map is dropped, or another cluster takes over the addresses, reads and writes
-/// of rows fail as `not_found`, even if a new map has its name: open that with [`Client::map`].
+/// The handle belongs to one map of one cluster. If that map is dropped, or another cluster takes over the
+/// addresses, reads and writes of rows fail as `not_found`, even if a new map has its name: open that with
+/// [`Client::map`].
 #[derive(Clone, Debug)]
 pub struct Map {
     inner: Arc<Inner>,
@@ -48,11 +49,12 @@ impl Map {
         Map { inner: Arc::new(Inner { client, description, idempotency_key: None }) }
     }
 
-    /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's own retries need no key.
+    /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's
+    /// own retries need no key.
     ///
-    /// The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers and changes
-    /// nothing; another write to that row is `invalid`. So is a key that is not 1 to 255 visible ASCII characters, a job,
-    /// and [forgetting](Self::forget).
+    /// The key names one call's writes to each row. For five minutes, a repeat by the same user gets the
+    /// first answers and changes nothing; another write to that row is `invalid`. So is a key that is not 1
+    /// to 255 visible ASCII characters, a job, and [forgetting](Self::forget).
     ///
     /// # Examples
     /// ```no_run
@@ -153,7 +155,8 @@ impl Map {
         Ok(encoded)
     }
 
-    /// Sends operations with their occurrences; the answers come in their order. One that cannot be encoded fails alone.
+    /// Sends operations with their occurrences; the answers come in their order. One that cannot be encoded
+    /// fails alone.
     pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)]) -> Vec<Answer> {
         let mut encoder = self.encoder();
         let mut encoded = EncodedOps::with_capacity(ops.len());
@@ -187,8 +190,8 @@ impl Map {
             .collect()
     }
 
-    /// The description, fetched again unless the cached one can decode an answer. The node that is asked may learn of a schema a
-    /// moment after the primary that has answered.
+    /// The description, fetched again unless the cached one can decode an answer. The node that is asked may
+    /// learn of a schema a moment after the primary that has answered.
     pub(super) async fn description_for(&self, required: Requirements) -> Result<Arc<Description>> {
         let present = self.description();
         if required.has_schema(&present) && required.has_bindings(&present) {

@@ -1,4 +1,5 @@
-//! PURE: occurrences, which tell apart the writes to one row in a call with an idempotency key (protocol rule 85).
+//! PURE: occurrences, which tell apart the writes to one row in a call with an idempotency key (protocol rule
+//! 85).
 
 use std::collections::HashMap;
 

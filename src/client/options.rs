@@ -9,14 +9,15 @@ use embergrid_base::types::Backoff;
 /// Addresses, timeouts and limits of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses of nodes, `host:port`, tried in this order. One is enough: the client learns the others from it.
+    /// Addresses of nodes, `host:port`, tried in this order. One is enough: the client learns the others from
+    /// it.
     pub addresses: Vec<String>,
     /// The access token, required by a cluster with users.
     pub token: Option<TokenSource>,
     /// TLS settings. By default, nodes refuse plaintext requests from other machines.
     pub tls: Option<Tls>,
-    /// Connections to each node, each with a session of its own. One serves many callers. More help only if one core cannot
-    /// keep up with a connection's traffic.
+    /// Connections to each node, each with a session of its own. One serves many callers. More help only if
+    /// one core cannot keep up with a connection's traffic.
     pub connections: usize,
     /// The timeout for a new connection.
     pub connect_timeout: Duration,

@@ -2,7 +2,8 @@
 
 use embergrid_base::row::{Parameter, Parameters};
 
-/// A statement, a condition or an update, with the values of its placeholders. A plain string converts to one without any.
+/// A statement, a condition or an update, with the values of its placeholders. A plain string converts to one
+/// without any.
 ///
 /// # Examples
 /// ```

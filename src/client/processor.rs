@@ -23,8 +23,8 @@ use embergrid_base::{
 pub struct Invocation(v1::InvokeOp);
 
 impl Invocation {
-    /// `processor` is `name@alias`, `name@1`, or `name` for the highest version. The argument is sent as JSON, in which NaN and
-    /// the infinities become null.
+    /// `processor` is `name@alias`, `name@1`, or `name` for the highest version. The argument is sent as
+    /// JSON, in which NaN and the infinities become null.
     ///
     /// # Errors
     /// `invalid` if the argument has no JSON form, or that is longer than 64 KiB.
@@ -44,11 +44,11 @@ impl Invocation {
 /// The options of a job that updates stored rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UpdateJobOptions {
-    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
-    /// context behind it. Only for state maps.
+    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the
+    /// scores and the context behind it. Only for state maps.
     pub decide_again: bool,
-    /// Corrects events: the update may change their fixed columns. They keep their features, scores and decisions. If the job
-    /// reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
+    /// Corrects events: the update may change their fixed columns. They keep their features, scores and
+    /// decisions. If the job reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
     pub correct: bool,
 }
 
@@ -56,8 +56,8 @@ pub struct UpdateJobOptions {
 #[derive(Clone, Debug)]
 pub struct Invoked {
     value: String,
-    /// Its effect on the row, with the scores and decisions of a written one. It is `applied` if the row was written or removed,
-    /// and its `version` is 0 if there is no row now.
+    /// Its effect on the row, with the scores and decisions of a written one. It is `applied` if the row was
+    /// written or removed, and its `version` is 0 if there is no row now.
     pub write: Put,
 }
 
@@ -82,8 +82,9 @@ impl Map {
     /// Runs a processor on one key, atomically and at most once, also if the request has to be sent again.
     ///
     /// # Errors
-    /// `invalid` if the processor refuses the call, traps or exceeds a limit; `not_found` if it is not deployed, or a model that
-    /// it asks, or if that model needs other features or lacks the output. The row is then unchanged.
+    /// `invalid` if the processor refuses the call, traps or exceeds a limit; `not_found` if it is not
+    /// deployed, or a model that it asks, or if that model needs other features or lacks the output. The row
+    /// is then unchanged.
     ///
     /// # Examples
     /// ```no_run
@@ -118,8 +119,9 @@ impl Map {
             .collect())
     }
 
-    /// Starts a job that runs a processor on the rows that satisfy a SQL condition, or on all: exactly once on each row that
-    /// exists and matches throughout. Its values are dropped. [`Client::job`] reports its progress. Rows keep their decisions.
+    /// Starts a job that runs a processor on the rows that satisfy a SQL condition, or on all: exactly once
+    /// on each row that exists and matches throughout. Its values are dropped. [`Client::job`] reports its
+    /// progress. Rows keep their decisions.
     ///
     /// # Errors
     /// `conflict` while the same job is running or paused.
@@ -146,8 +148,8 @@ impl Map {
         self.start_update(condition.into(), update, options).await
     }
 
-    /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET balance = balance + :bonus`. The condition and
-    /// the update share their parameters.
+    /// Like [`invoke_where`](Self::invoke_where), for an update such as `SET balance = balance + :bonus`. The
+    /// condition and the update share their parameters.
     ///
     /// # Errors
     /// Also `invalid` if they give one name different values.
@@ -221,7 +223,8 @@ fn take_value(answer: &mut Answer) -> String {
 }
 
 impl Client {
-    /// Deploys a WebAssembly module as the next version of a processor, unless its highest version has the same module.
+    /// Deploys a WebAssembly module as the next version of a processor, unless its highest version has the
+    /// same module.
     ///
     /// # Errors
     /// `invalid` if the module is damaged, larger than 2 MiB, or does not have the interface of a processor.

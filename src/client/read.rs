@@ -73,7 +73,8 @@ impl Map {
         self.count(None).await
     }
 
-    /// Counts the rows that have no score of a binding: they were stored before it, refused, or scored by a former definition.
+    /// Counts the rows that have no score of a binding: they were stored before it, refused, or scored by a
+    /// former definition.
     pub async fn unscored(&self, binding: &str) -> Result<u64> {
         self.count(Some(binding.to_owned())).await
     }
@@ -87,7 +88,8 @@ impl Map {
         Ok(counted.await?.size)
     }
 
-    /// The rows that satisfy a predicate such as `amount > :min AND country = :country`; an empty predicate selects all rows.
+    /// The rows that satisfy a predicate such as `amount > :min AND country = :country`; an empty predicate
+    /// selects all rows.
     ///
     /// # Examples
     /// ```no_run
@@ -107,7 +109,8 @@ impl Map {
             map: self.name(),
             r#where: predicate.text,
             parameters: encode_parameters(&predicate.parameters)?,
-            // In the protocol, 0 is no limit. The node is asked even for no rows, so that it checks the predicate.
+            // In the protocol, 0 is no limit. The node is asked even for no rows, so that it checks the
+            // predicate.
             limit: limit.map_or(0, |limit| limit.max(1)),
             packed: true,
             ..Default::default()

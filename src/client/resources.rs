@@ -19,8 +19,8 @@ impl Client {
         self.call(Get { kind: kind.to_owned(), name: name.to_owned() }).await
     }
 
-    /// The resources that the caller may see, of one kind or of all. [`toml_file`](crate::resource::toml_file) prints them as a
-    /// document for [`Apply`].
+    /// The resources that the caller may see, of one kind or of all.
+    /// [`toml_file`](crate::resource::toml_file) prints them as a document for [`Apply`].
     pub async fn resources(&self, kind: Option<&str>) -> Result<Vec<Resource>> {
         Ok(self.call(List { kind: kind.map(str::to_owned) }).await?.resources)
     }
@@ -35,7 +35,8 @@ impl Client {
         self.resources(Some(S::KIND)).await?.into_iter().map(Resource::typed::<S>).collect()
     }
 
-    /// Deletes a resource with the data that it owns, such as the rows of a map. `Conflict` while another resource refers to it.
+    /// Deletes a resource with the data that it owns, such as the rows of a map. `Conflict` while another
+    /// resource refers to it.
     ///
     /// Returns one sentence for each thing that it leaves behind, such as the connectors of a user.
     pub async fn delete(&self, kind: &str, name: &str) -> Result<Vec<String>> {

@@ -15,8 +15,8 @@ use embergrid_base::{
 impl Map {
     /// The rolling features of an entity as of now: what its next event would get.
     ///
-    /// The row has the features and their time. It lacks context and computed columns; its other columns are null, and so is
-    /// `unseen`, which needs an event. An entity without events has counts of 0.
+    /// The row has the features and their time. It lacks context and computed columns; its other columns are
+    /// null, and so is `unseen`, which needs an event. An entity without events has counts of 0.
     ///
     /// # Errors
     /// `invalid` if the map has no rolling features.
@@ -37,14 +37,15 @@ impl Map {
         self.get_features_at(entity, None).await
     }
 
-    /// As [`get_features`](Self::get_features), for windows that end at this time; now if there is none. All features are null
-    /// if it is more than the map's lateness before the entity's newest event.
+    /// As [`get_features`](Self::get_features), for windows that end at this time; now if there is none. All
+    /// features are null if it is more than the map's lateness before the entity's newest event.
     pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
         self.read_features(None, entity.to_string(), at).await
     }
 
-    /// As [`get_features_at`](Self::get_features_at), for another entity: the features of all sections of context windows whose
-    /// `entity` is `entity_name`. A `value` of bytes is given in base64. Features that await their backfill are null.
+    /// As [`get_features_at`](Self::get_features_at), for another entity: the features of all sections of
+    /// context windows whose `entity` is `entity_name`. A `value` of bytes is given in base64. Features that
+    /// await their backfill are null.
     ///
     /// # Errors
     /// `invalid` if the map has no such section, or `value` is not of the entity's type.
@@ -84,8 +85,8 @@ impl Map {
         )
     }
 
-    /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its
-    /// first. True if it had a window state.
+    /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its
+    /// next event is its first. True if it had a window state.
     ///
     /// Its values stay in the windows of other entities: to erase a person, call `StartErasure`.
     ///
@@ -95,8 +96,9 @@ impl Map {
         Ok(self.forget_entities(None, Entities::Entity(entity.to_string())).await? > 0)
     }
 
-    /// [Forgets](Self::forget) another entity, such as a merchant, in all sections of the context whose `entity` is
-    /// `entity_name`. An event that is still on its way there begins the next window state. True if it had any.
+    /// [Forgets](Self::forget) another entity, such as a merchant, in all sections of the context whose
+    /// `entity` is `entity_name`. An event that is still on its way there begins the next window state. True
+    /// if it had any.
     ///
     /// # Errors
     /// `invalid` if the map has no windows of such an entity, or `value` is not of its type.
@@ -104,8 +106,8 @@ impl Map {
         Ok(self.forget_entities(Some(entity_name), Entities::Entity(value.to_string())).await? > 0)
     }
 
-    /// [Forgets](Self::forget) all entities whose newest event is at least so old, those of the context included, and returns
-    /// their number. After an error some may be forgotten: call it again.
+    /// [Forgets](Self::forget) all entities whose newest event is at least so old, those of the context
+    /// included, and returns their number. After an error some may be forgotten: call it again.
     pub async fn forget_idle(&self, idle: Duration) -> Result<u64> {
         self.forget_entities(None, Entities::IdleMs(idle.as_millis().try_into().unwrap_or(u64::MAX))).await
     }
@@ -125,8 +127,8 @@ impl Map {
         Ok(reply.await?.forgotten)
     }
 
-    /// The row with the rolling features and the scores that a put would give it. Nothing is stored or counted, and no
-    /// stored score is kept: the models always run.
+    /// The row with the rolling features and the scores that a put would give it. Nothing is stored or
+    /// counted, and no stored score is kept: the models always run.
     ///
     /// # Errors
     /// Those of a put, and the reason if a model cannot take the row.

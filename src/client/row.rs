@@ -41,8 +41,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The model and its version, as `name@1`; none if the model has refused the row. The model's name is not known
-    /// once the binding is deleted, which gives `a former binding, version 1`.
+    /// The model and its version, as `name@1`; none if the model has refused the row. The model's name is not
+    /// known once the binding is deleted, which gives `a former binding, version 1`.
     pub fn model(&self) -> Option<String> {
         match (self.binding.model.as_str(), self.model_version) {
             (_, 0) => None,
@@ -96,9 +96,9 @@ impl Row {
         row::from_row(self.columns()?)
     }
 
-    /// Drops the derived columns other than `features`, whose nulls would look like values that were read. A column with a value
-    /// stays: a revived feature changes no schema, so the caller's list may lack it. The hidden columns of every event stay too, so
-    /// that the row of a map without context needs no copy.
+    /// Drops the derived columns other than `features`, whose nulls would look like values that were read. A
+    /// column with a value stays: a revived feature changes no schema, so the caller's list may lack it. The
+    /// hidden columns of every event stay too, so that the row of a map without context needs no copy.
     pub(super) fn retain_features(self, features: &[String]) -> Result<Row> {
         let is_kept = |column: &Column, value: &Scalar<'_>| {
             !column.is_derived

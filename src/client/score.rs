@@ -10,7 +10,8 @@ use embergrid_base::{
     types::{BindingId, Error, Result, SchemaId},
 };
 
-/// A binding as scores and lineage refer to it. [`Client::bindings`](super::Client::bindings) returns the whole definitions.
+/// A binding as scores and lineage refer to it. [`Client::bindings`](super::Client::bindings) returns the
+/// whole definitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
     /// Its id.
@@ -55,7 +56,8 @@ impl Binding {
 pub struct Score {
     /// The binding.
     pub binding: Arc<Binding>,
-    /// The version of the model that computed it; 0 if the model has refused the row, and the values are null.
+    /// The version of the model that computed it; 0 if the model has refused the row, and the values are
+    /// null.
     pub model_version: u32,
     values: Vec<v1::ScoreValue>,
     schema: Arc<Schema>,

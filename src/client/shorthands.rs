@@ -33,8 +33,8 @@ pub struct Deployment {
     pub model_file: String,
     /// The path within the directory and the content of each file.
     pub files: Vec<(String, Bytes)>,
-    /// The path among the files of reference rows, for drift reports and explanations: a `.csv`, `.jsonl` or `.parquet` file with at
-    /// least 1,000 rows, and a column for each feature.
+    /// The path among the files of reference rows, for drift reports and explanations: a `.csv`, `.jsonl` or
+    /// `.parquet` file with at least 1,000 rows, and a column for each feature.
     pub reference: Option<String>,
     /// Deploys even if those rows are too few or unfit; the reply says so.
     pub is_reference_optional: bool,
@@ -43,15 +43,17 @@ pub struct Deployment {
 impl Client {
     /// Creates or alters a map: a feature map if given the text of a schema file, otherwise a plain one.
     ///
-    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. An existing map takes new
-    /// nullable columns, other rolling features, and the file's `ttl`, `max_idle`, `lateness`, `keep` and `future`; any other
-    /// difference is a conflict. The same definition again changes nothing, so the call is repeated if its connection breaks; it may
-    /// then report its own change as [`Unchanged`](crate::resource::Outcome::Unchanged).
+    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. An existing
+    /// map takes new nullable columns, other rolling features, and the file's `ttl`, `max_idle`, `lateness`,
+    /// `keep` and `future`; any other difference is a conflict. The same definition again changes nothing, so
+    /// the call is repeated if its connection breaks; it may then report its own change as
+    /// [`Unchanged`](crate::resource::Outcome::Unchanged).
     pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Applied> {
         self.create_map_with(name, schema, false).await
     }
 
-    /// Like [`create_map`](Self::create_map). With `force`, it accepts a change after which a binding cannot be rolled back.
+    /// Like [`create_map`](Self::create_map). With `force`, it accepts a change after which a binding cannot
+    /// be rolled back.
     pub async fn create_map_with(&self, name: &str, schema: Option<&str>, force: bool) -> Result<Applied> {
         let request = Apply::document("schema", schema.unwrap_or(r#"kind = "plain""#));
         self.apply_one(Effect::Idempotent, Apply { force, ..request.defining(MapSpec::KIND, Some(name)) })
@@ -127,8 +129,8 @@ impl Client {
         self.apply_one(Effect::Once, Apply { force, ..request }).await
     }
 
-    /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its file.
-    /// Returns a sentence if that ends the explanations of stored rows.
+    /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its
+    /// file. Returns a sentence if that ends the explanations of stored rows.
     ///
     /// A conflict while a binding uses it, or an alias names that one version.
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<Vec<String>> {
@@ -136,14 +138,14 @@ impl Client {
         Ok(self.call(RemoveModel { model: name.to_owned(), version }).await?.leftovers)
     }
 
-    /// Applies the text of a binding file. Returns the result and the number of stored rows without its score, which is 0 for a
-    /// caller who may not read the map.
+    /// Applies the text of a binding file. Returns the result and the number of stored rows without its
+    /// score, which is 0 for a caller who may not read the map.
     pub async fn apply_binding(&self, definition: &str) -> Result<(Applied, u64)> {
         self.apply_binding_with(definition, false).await
     }
 
-    /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding cannot be rolled back,
-    /// or another model version fills a vector column.
+    /// Like [`apply_binding`](Self::apply_binding). With `force`, it accepts a change after which a binding
+    /// cannot be rolled back, or another model version fills a vector column.
     pub async fn apply_binding_with(&self, definition: &str, force: bool) -> Result<(Applied, u64)> {
         let request = Apply::document("binding", definition).defining(BindingSpec::KIND, None);
         let applied = self.apply_one(Effect::Once, Apply { force, ..request }).await?;

@@ -19,15 +19,17 @@ use embergrid_base::{
 };
 
 impl Client {
-    /// Runs a `SELECT` or an `EXPLAIN`, and returns when its first rows are known. The result is no snapshot, but each row that
-    /// exists throughout counts once. There is no time limit: dropping the future or the rows cancels the query.
+    /// Runs a `SELECT` or an `EXPLAIN`, and returns when its first rows are known. The result is no snapshot,
+    /// but each row that exists throughout counts once. There is no time limit: dropping the future or the
+    /// rows cancels the query.
     ///
-    /// A statement that reads a few rows by their keys or by an index travels on the session, as a `get` does.
+    /// A statement that reads a few rows by their keys or by an index travels on the session, as a `get`
+    /// does.
     ///
     /// # Errors
-    /// `invalid` if the statement is not supported, an expression fails on a row, or the query needs too much memory; `not_found`
-    /// without the map; `denied` without `read` on it; `unavailable` if a partition is lost; `conflict` if somebody
-    /// [cancels](crate::admin::CancelQuery) it.
+    /// `invalid` if the statement is not supported, an expression fails on a row, or the query needs too much
+    /// memory; `not_found` without the map; `denied` without `read` on it; `unavailable` if a partition is
+    /// lost; `conflict` if somebody [cancels](crate::admin::CancelQuery) it.
     ///
     /// # Examples
     /// ```no_run
@@ -49,7 +51,8 @@ impl Client {
         self.open_sql(statement.into().into_request()?).await
     }
 
-    /// Checks a statement as [`sql`](Self::sql) does, and returns the columns of its result. It reads no rows.
+    /// Checks a statement as [`sql`](Self::sql) does, and returns the columns of its result. It reads no
+    /// rows.
     pub async fn sql_columns(&self, statement: impl Into<Statement>) -> Result<Vec<Column>> {
         let request = v1::SqlRequest { only_columns: true, ..statement.into().into_request()? };
         Ok(self.open_sql(request).await?.columns.to_vec())
@@ -95,14 +98,15 @@ impl Client {
     }
 }
 
-/// The rows of a `SELECT`, as they arrive. Read or drop them: a few large results that wait fill the connection's flow control
-/// window, and hold up the client's other queries.
+/// The rows of a `SELECT`, as they arrive. Read or drop them: a few large results that wait fill the
+/// connection's flow control window, and hold up the client's other queries.
 #[derive(Debug)]
 pub struct SqlRows {
     columns: Arc<[Column]>,
     models: Vec<String>,
     first: Option<Bytes>,
-    /// `None` if the first reply was the whole result. An error stays, so that a failed result never looks complete.
+    /// `None` if the first reply was the whole result. An error stays, so that a failed result never looks
+    /// complete.
     replies: Result<Option<Streaming<v1::SqlReply>>>,
 }
 

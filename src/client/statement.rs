@@ -9,7 +9,8 @@ use embergrid_base::{
     types::{Key, Result, shown_name},
 };
 
-/// The argument of [`Client::sql`](super::Client::sql). A plain string and a [`Sql`] convert to one without lookups.
+/// The argument of [`Client::sql`](super::Client::sql). A plain string and a [`Sql`] convert to one without
+/// lookups.
 ///
 /// # Examples
 /// ```
@@ -40,7 +41,8 @@ impl Statement {
         Statement { sql: self.sql.bind(name, value), ..self }
     }
 
-    /// Adds a lookup: the node reads the row of `key` in `map`, and each of its columns becomes the parameter `NAME_COLUMN`.
+    /// Adds a lookup: the node reads the row of `key` in `map`, and each of its columns becomes the parameter
+    /// `NAME_COLUMN`.
     #[must_use]
     pub fn lookup(mut self, name: impl Into<String>, map: impl Into<String>, key: impl IntoKey) -> Self {
         self.lookups.push(Lookup { name: name.into(), map: map.into(), key: key.into_key() });

@@ -23,18 +23,18 @@ use embergrid_base::types::{
 pub struct Subscribe {
     /// A predicate such as `fraud > :threshold`; none: every row.
     pub predicate: Option<Sql>,
-    /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The nodes filter them.
-    /// Markers are always delivered.
+    /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The
+    /// nodes filter them. Markers are always delivered.
     pub kinds: Vec<EventKind>,
     /// Resumes after this token of an earlier subscription to the same rows.
     pub from: Option<String>,
     /// No snapshot: only changes from now on.
     pub no_snapshot: bool,
-    /// A token with each batch of events. Costs more traffic. Without it, [`Subscription::token`] makes one when it is
-    /// called.
+    /// A token with each batch of events. Costs more traffic. Without it, [`Subscription::token`] makes one
+    /// when it is called.
     pub token_each: bool,
-    /// The longest time for which it tries to resume after its connection has broken or its node was cut off from the cluster;
-    /// none: without a limit.
+    /// The longest time for which it tries to resume after its connection has broken or its node was cut off
+    /// from the cluster; none: without a limit.
     pub max_outage: Option<Duration>,
 }
 
@@ -53,10 +53,11 @@ pub enum EventKind {
     Removed,
     /// No change: only a newer token.
     Bookmark,
-    /// Changes were lost because they were not read in time; a new snapshot follows, unless [`Subscribe::kinds`] leaves it out.
+    /// Changes were lost because they were not read in time; a new snapshot follows, unless
+    /// [`Subscribe::kinds`] leaves it out.
     Overrun,
-    /// The event's partition has not been readable for 5 seconds, while the others go on. This repeats every 5 seconds until it is
-    /// readable again. Its changes then follow without a gap.
+    /// The event's partition has not been readable for 5 seconds, while the others go on. This repeats every
+    /// 5 seconds until it is readable again. Its changes then follow without a gap.
     Unavailable,
 }
 
@@ -102,18 +103,20 @@ pub struct Event {
     pub old: Option<Row>,
     /// With [`EventKind::Removed`]: the cause, if the grid has removed the row by itself.
     pub cause: Option<RemovalCause>,
-    /// Resumes after this event. Snapshot ends and bookmarks have one, and with [`Subscribe::token_each`] the last event of a
-    /// batch, which covers all of it.
+    /// Resumes after this event. Snapshot ends and bookmarks have one, and with [`Subscribe::token_each`] the
+    /// last event of a batch, which covers all of it.
     pub token: Option<Arc<str>>,
 }
 
-/// The events of a subscription. If its connection breaks or its node is cut off, it resumes by itself at another node.
+/// The events of a subscription. If its connection breaks or its node is cut off, it resumes by itself at
+/// another node.
 #[derive(Debug)]
 pub struct Subscription {
     map: Map,
     request: v1::SubscribeRequest,
     replies: Option<Streaming<v1::SubscribeReply>>,
-    /// Events that have arrived. The last one of a batch without a token comes with its position in its partition.
+    /// Events that have arrived. The last one of a batch without a token comes with its position in its
+    /// partition.
     ready: VecDeque<(Event, Option<Position>)>,
     /// The position after the last returned event. `None` until the first snapshot is complete.
     token: Option<ResumeToken>,
@@ -176,7 +179,8 @@ impl Subscription {
     /// The next event. It is cancel-safe.
     ///
     /// # Errors
-    /// `unavailable` after an outage of [`Subscribe::max_outage`], `invalid` once the client is closed, or a node's refusal.
+    /// `unavailable` after an outage of [`Subscribe::max_outage`], `invalid` once the client is closed, or a
+    /// node's refusal.
     pub async fn next(&mut self) -> Result<Event> {
         loop {
             if let Some((event, position)) = self.ready.pop_front() {
@@ -197,7 +201,8 @@ impl Subscription {
             };
             match replies.message().await {
                 Ok(Some(reply)) => {
-                    // Decoding may fetch the description. If that fails or is cancelled, the batch comes again on a new stream.
+                    // Decoding may fetch the description. If that fails or is cancelled, the batch comes
+                    // again on a new stream.
                     let replies = self.replies.take();
                     match self.take(reply).await {
                         Ok(()) => self.replies = replies,
@@ -219,8 +224,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// Resumes after the events that were returned. If the last one was in the middle of a batch, the whole batch comes again.
-    /// `None` until the snapshot is complete.
+    /// Resumes after the events that were returned. If the last one was in the middle of a batch, the whole
+    /// batch comes again. `None` until the snapshot is complete.
     pub fn token(&self) -> Option<String> {
         self.token.as_ref().map(ResumeToken::to_string)
     }

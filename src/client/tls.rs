@@ -22,7 +22,8 @@ impl Tls {
         Tls { config: ClientTlsConfig::new().with_native_roots() }
     }
 
-    /// Presents this client certificate to nodes that require one (mutual TLS). Certificate and private key are in PEM.
+    /// Presents this client certificate to nodes that require one (mutual TLS). Certificate and private key
+    /// are in PEM.
     pub fn with_identity(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self> {
         check_pem(certificate.as_ref(), "CERTIFICATE", "no certificate is in it")?;
         check_pem(key.as_ref(), "PRIVATE KEY", "no private key is in it")?;

@@ -1,4 +1,5 @@
-//! Unary calls: all requests that are not operations of a session. They go to one node, and fail over to another.
+//! Unary calls: all requests that are not operations of a session. They go to one node, and fail over to
+//! another.
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
@@ -62,7 +63,8 @@ impl Client {
         self.with_retries(call, Effect::Idempotent).await
     }
 
-    /// Makes a call that must not take effect twice. It is sent again only if it has certainly not reached a node.
+    /// Makes a call that must not take effect twice. It is sent again only if it has certainly not reached a
+    /// node.
     pub(super) async fn call_once<T, F>(&self, call: impl Fn(Channel) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
@@ -116,8 +118,8 @@ impl Client {
         self.unary().current().ok_or_else(closed)
     }
 
-    /// Replaces the channel of this generation by one to the next node that answers, unless another call has done so. If no
-    /// node answers, the channel stays: it reconnects by itself.
+    /// Replaces the channel of this generation by one to the next node that answers, unless another call has
+    /// done so. If no node answers, the channel stays: it reconnects by itself.
     pub(super) fn fail_over(&self, generation: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let is_failed = |current: &Current| current.generation == generation;

@@ -10,8 +10,8 @@ use embergrid_api::{
 use embergrid_base::types::{AccessToken, Error, Result};
 
 impl Client {
-    /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read later. A user that
-    /// exists is a conflict: [`apply_spec`](Self::apply_spec) changes its grants.
+    /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read
+    /// later. A user that exists is a conflict: [`apply_spec`](Self::apply_spec) changes its grants.
     pub async fn add_user(
         &self,
         name: &str,
@@ -29,15 +29,16 @@ impl Client {
         self.list::<UserSpec>().await
     }
 
-    /// Gives a user a new access token. The present one stays valid for the `overlap`, or until the next rotation.
+    /// Gives a user a new access token. The present one stays valid for the `overlap`, or until the next
+    /// rotation.
     pub async fn rotate_token(&self, name: &str, overlap: Duration) -> Result<AccessToken> {
         let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
         let token = self.call(RotateToken { user: name.to_owned(), overlap_ms }).await?.token.parse();
         token.map_err(|_| Error::internal("the node sent an access token that this client cannot read"))
     }
 
-    /// Removes a user. Its sessions, queries and subscriptions end. Returns one sentence for each of its jobs, which are paused, and
-    /// of its connectors, which go on.
+    /// Removes a user. Its sessions, queries and subscriptions end. Returns one sentence for each of its
+    /// jobs, which are paused, and of its connectors, which go on.
     pub async fn remove_user(&self, name: &str) -> Result<Vec<String>> {
         self.delete(UserSpec::KIND, name).await
     }

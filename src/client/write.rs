@@ -42,34 +42,38 @@ pub struct Put {
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
-    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer than 1 KiB, or was purged.
+    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer
+    /// than 1 KiB, or was purged.
     pub old_omitted: bool,
     /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,
     /// The reason for each null score.
     pub unscored: Vec<Unscored>,
-    /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite reports it again if
-    /// the map has a `count` or a `sum`.
+    /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite
+    /// reports it again if the map has a `count` or a `sum`.
     pub too_late: bool,
-    /// Whether the event was stored already. It keeps its features, scores and decisions, and is not counted again.
+    /// Whether the event was stored already. It keeps its features, scores and decisions, and is not counted
+    /// again.
     pub overwrote: bool,
-    /// Whether the row stopped waiting for an earlier one of its batch, as in a failover: its windows of other entities may lack that row.
+    /// Whether the row stopped waiting for an earlier one of its batch, as in a failover: its windows of
+    /// other entities may lack that row.
     pub unordered: bool,
-    /// The columns that a correction has changed after a window counted them. Live windows keep the old values until a rebuild.
-    /// Empty without the grant `read`.
+    /// The columns that a correction has changed after a window counted them. Live windows keep the old
+    /// values until a rebuild. Empty without the grant `read`.
     pub uncounted: Vec<String>,
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
     /// Empty without the grant `read`.
     pub ignored: Vec<String>,
-    /// Whether a section of the row's context could not be read, so that its columns are null. The column `__context` names the
-    /// sections. A write that keeps the row's context reports it again.
+    /// Whether a section of the row's context could not be read, so that its columns are null. The column
+    /// `__context` names the sections. A write that keeps the row's context reports it again.
     pub missed: bool,
     /// The outcomes and rules of the row's decisions, each after the name of its column.
     pub decisions: Vec<(String, String)>,
 }
 
 impl Put {
-    /// A message for each column in [`uncounted`](Self::uncounted) and [`ignored`](Self::ignored), with its cause and remedy.
+    /// A message for each column in [`uncounted`](Self::uncounted) and [`ignored`](Self::ignored), with its
+    /// cause and remedy.
     pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
         write_warnings(&self.uncounted, &self.ignored)
     }
@@ -91,8 +95,8 @@ impl Put {
         score.or_else(|| self.decision(column).map(Scalar::Str))
     }
 
-    /// The outcome or the rule in a column of a binding's `[decision]`. None for a row of history, and for the rule without the
-    /// grant `read`.
+    /// The outcome or the rule in a column of a binding's `[decision]`. None for a row of history, and for
+    /// the rule without the grant `read`.
     ///
     /// # Examples
     /// ```no_run
@@ -106,7 +110,8 @@ impl Put {
         self.decisions.iter().find(|(name, _)| name == column).map(|(_, value)| value.as_str())
     }
 
-    /// Whether a decision is its binding's `fallback`. Only the rule shows that, so it needs a `rule_column` and the grant `read`.
+    /// Whether a decision is its binding's `fallback`. Only the rule shows that, so it needs a `rule_column`
+    /// and the grant `read`.
     pub fn has_fallback(&self) -> bool {
         self.decisions.iter().any(|(_, value)| value.ends_with(FALLBACK_SUFFIX))
     }
@@ -144,8 +149,9 @@ impl Map {
 
     /// Stores a row under a condition, or with a time to live. Returns its scores.
     ///
-    /// This is the usual conditional write. If you need the row that the write found, from the same atomic step, use
-    /// [`put_if_absent`](Self::put_if_absent), [`replace`](Self::replace) or [`replace_if`](Self::replace_if).
+    /// This is the usual conditional write. If you need the row that the write found, from the same atomic
+    /// step, use [`put_if_absent`](Self::put_if_absent), [`replace`](Self::replace) or
+    /// [`replace_if`](Self::replace_if).
     ///
     /// # Errors
     /// `conflict` if the condition is not met, or the row changes a fixed column of a stored event.
@@ -168,20 +174,22 @@ impl Map {
         self.send_packed(value, |value| self.set_raw_with(&key, value, options)).await
     }
 
-    /// Get-or-insert: stores a row if the key has none. Otherwise [`Put::applied`] is false, and [`Put::old`] is the existing row.
-    /// If you do not need that row, use [`set_with`](Self::set_with), which fails as `conflict`.
+    /// Get-or-insert: stores a row if the key has none. Otherwise [`Put::applied`] is false, and [`Put::old`]
+    /// is the existing row. If you do not need that row, use [`set_with`](Self::set_with), which fails as
+    /// `conflict`.
     pub async fn put_if_absent<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, conditional(Condition::Absent)).await
     }
 
-    /// Swap: stores a row if the key has one, and returns that in [`Put::old`]. Otherwise [`Put::applied`] is false.
-    /// If you do not need the previous row, use [`set_with`](Self::set_with), which fails as `conflict`.
+    /// Swap: stores a row if the key has one, and returns that in [`Put::old`]. Otherwise [`Put::applied`] is
+    /// false. If you do not need the previous row, use [`set_with`](Self::set_with), which fails as
+    /// `conflict`.
     pub async fn replace<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, conditional(Condition::Present)).await
     }
 
-    /// Stores a row if the current one has this version (compare-and-set), and otherwise fails as `conflict`. Unlike
-    /// [`set_with`](Self::set_with), it returns the previous row.
+    /// Stores a row if the current one has this version (compare-and-set), and otherwise fails as `conflict`.
+    /// Unlike [`set_with`](Self::set_with), it returns the previous row.
     pub async fn replace_if<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,
@@ -208,7 +216,8 @@ impl Map {
         self.require_applied(&key, put)
     }
 
-    /// As [`set_raw_with`](Self::set_raw_with), for rows in one batch; each has its own options and its own result.
+    /// As [`set_raw_with`](Self::set_raw_with), for rows in one batch; each has its own options and its own
+    /// result.
     pub async fn set_all_raw_with(&self, entries: &[(Key, Bytes, PutOptions)]) -> Result<Vec<Result<Put>>> {
         let ops = self.encode(entries.iter().map(|(key, value, options)| {
             (key, Verb::Put(v1::PutOp { value: value.clone(), ..options.op() }))
@@ -228,7 +237,8 @@ impl Map {
         }
     }
 
-    /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its bindings read.
+    /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its
+    /// bindings read.
     pub async fn rescore_raw(&self, key: impl IntoKey, value: Bytes) -> Result<Put> {
         self.put_op(key, v1::PutOp { value, mode: PutMode::Rescore.into(), ..Default::default() }).await
     }
@@ -283,13 +293,15 @@ impl Map {
         Ok(self.call_all(ops).await.into_iter().map(|answer| Ok(!written(answer?)?.skipped)).collect())
     }
 
-    /// Sets the time to live of a row; `None` clears it, overriding the map's TTL too. Returns whether there is such a row.
+    /// Sets the time to live of a row; `None` clears it, overriding the map's TTL too. Returns whether there
+    /// is such a row.
     pub async fn set_ttl(&self, key: impl IntoKey, ttl: Option<Duration>) -> Result<bool> {
         let op = v1::TtlOp { ttl_ms: ttl_ms(ttl) };
         Ok(!written(self.call(key, Verb::SetTtl(op)).await?)?.skipped)
     }
 
-    /// Runs an update such as `SET balance = balance + :amount` on a row, at its primary. Returns the new row.
+    /// Runs an update such as `SET balance = balance + :amount` on a row, at its primary. Returns the new
+    /// row.
     ///
     /// # Examples
     /// ```no_run
@@ -305,7 +317,8 @@ impl Map {
         self.call_for_row(key, execute(update.into())?).await
     }
 
-    /// Runs an update on many rows in one batch. Each is atomic and has its own result; a key without a row is `not_found`.
+    /// Runs an update on many rows in one batch. Each is atomic and has its own result; a key without a row
+    /// is `not_found`.
     pub async fn execute_on_keys<K: IntoKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -336,7 +349,8 @@ impl Map {
         self.send_packed(value, |value| self.put_op(&key, v1::PutOp { value, ..put.clone() })).await
     }
 
-    /// Packs a row and sends it. If it is refused and the map's schema has changed meanwhile, tries once more with the new one.
+    /// Packs a row and sends it. If it is refused and the map's schema has changed meanwhile, tries once more
+    /// with the new one.
     pub(super) async fn send_packed<T: Serialize + ?Sized, R, F: Future<Output = Result<R>>>(
         &self,
         value: &T,

@@ -1,6 +1,7 @@
 //! Chooses the code for the system of a connection.
 //!
-//! A *check* connects and refuses what cannot work, with the remedy, within a few seconds. It changes nothing in the other system.
+//! A *check* connects and refuses what cannot work, with the remedy, within a few seconds. It changes nothing
+//! in the other system.
 
 #[cfg(feature = "kafka")]
 use crate::kafka;
@@ -125,7 +126,8 @@ pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<Option<String>> 
     }
 }
 
-/// Connects to the target of a sink, and creates what it needs there. A client that retries by itself says so in `status`.
+/// Connects to the target of a sink, and creates what it needs there. A client that retries by itself says so
+/// in `status`.
 pub(crate) async fn open_target(
     sink: &SinkDefinition,
     status: &Arc<TaskStatus>,

@@ -3,8 +3,8 @@
 use embergrid_base::types::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time. The suffix is a hash of the owner:
-/// the cluster and the schedule.
+/// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time. The suffix
+/// is a hash of the owner: the cluster and the schedule.
 pub(crate) fn name(at: Timestamp, cluster: u64, schedule: &str) -> String {
     let owner = xxh3_64_with_seed(schedule.as_bytes(), cluster) >> 32;
     let second = Timestamp(at.0 - at.0.rem_euclid(1_000)).to_string().replace(['-', ':', 'Z'], "");
@@ -23,8 +23,9 @@ fn owner_of(name: &str) -> Option<&str> {
     (is_id && form.eq(*b"00000000T000000.000Z")).then_some(owner)
 }
 
-/// The names in a directory that are earlier backups of the owner of the backup `newest`, from the newest on. Nothing
-/// else is ever deleted: not the backups of another owner, nor one that began later and may still be written.
+/// The names in a directory that are earlier backups of the owner of the backup `newest`, from the newest on.
+/// Nothing else is ever deleted: not the backups of another owner, nor one that began later and may still be
+/// written.
 pub(crate) fn earlier(mut names: Vec<String>, newest: &str) -> Vec<String> {
     let Some(owner) = owner_of(newest) else { return Vec::new() };
     names.retain(|name| owner_of(name) == Some(owner) && name.as_str() < newest);

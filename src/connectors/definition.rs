@@ -62,7 +62,8 @@ impl SourceDefinition {
         Self::resolve(source, &source.spec.connection, map, catalog, options)
     }
 
-    /// The mapping of its records to the columns of its map. Fails if `columns` does not fit the map, or if the map is plain.
+    /// The mapping of its records to the columns of its map. Fails if `columns` does not fit the map, or if
+    /// the map is plain.
     pub(crate) fn mapping(&self) -> Result<Mapping> {
         Mapping::new(&self.entry.spec, &self.map, &self.watch)
     }
@@ -72,7 +73,8 @@ impl SourceDefinition {
         self.entry.merges(&self.map.map)
     }
 
-    /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]` only.
+    /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]`
+    /// only.
     pub(crate) fn external_name(&self) -> String {
         self.name_after(&self.entry.connector)
     }

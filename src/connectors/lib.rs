@@ -13,7 +13,8 @@
 //! | `adapter` | the one place that chooses among the systems below |
 //! | `files`, `parquet`, `kafka`, `postgres`, `mqtt` | the systems |
 //!
-//! No error, status or log line here may show a record or a secret: those who see them may not be allowed to read the map.
+//! No error, status or log line here may show a record or a secret: those who see them may not be allowed to
+//! read the map.
 
 mod adapter;
 mod backup_names;

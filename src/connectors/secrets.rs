@@ -13,7 +13,8 @@ use embergrid_base::types::{Error, Result, check_name};
 const MAX_BYTES: u64 = 1 << 20;
 
 impl Options {
-    /// The value of a secret, without a final line break: from its file in `secrets_dir`, or else from the environment.
+    /// The value of a secret, without a final line break: from its file in `secrets_dir`, or else from the
+    /// environment.
     ///
     /// # Errors
     /// `invalid` if this node does not have it.

@@ -19,8 +19,8 @@ const MANY_FILTERED: u64 = 100;
 /// Fewer late events are no pattern.
 const MIN_LATE: u64 = 3;
 
-/// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of a task
-/// that has failed or moved still reach the metrics.
+/// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of
+/// a task that has failed or moved still reach the metrics.
 #[derive(Debug, Default)]
 pub(crate) struct TaskStatus {
     observed: Mutex<Observed>,
@@ -34,9 +34,11 @@ pub(crate) struct Observed {
     pub(crate) is_assigned: bool,
     /// Whether it has reached the other system since it last started.
     pub(crate) is_connected: bool,
-    /// The reason why it last started again, until it is connected; or why the other system is out of reach now.
+    /// The reason why it last started again, until it is connected; or why the other system is out of reach
+    /// now.
     pub(crate) error: Option<Error>,
-    /// The reason why a partition or a target has not been taking its records. A new connection does not end it.
+    /// The reason why a partition or a target has not been taking its records. A new connection does not end
+    /// it.
     pub(crate) stall: Option<Error>,
     /// The conditions that do not stop it, but need its user's attention.
     warnings: Vec<Warning>,
@@ -63,8 +65,8 @@ pub(crate) struct Observed {
     pub(crate) lag: Lag,
     /// The bytes of WAL that PostgreSQL keeps for the slot.
     pub(crate) wal_bytes: Option<u64>,
-    /// The monotonic time since which a sink or a file source has been behind, in microseconds. Its lag grows from there over
-    /// all retries.
+    /// The monotonic time since which a sink or a file source has been behind, in microseconds. Its lag grows
+    /// from there over all retries.
     pub(crate) behind_since_us: Option<u64>,
     /// The time for which a sink is meant to gather rows, in microseconds. It does not count as lag.
     pub(crate) max_age_us: u64,
@@ -205,7 +207,8 @@ impl Observed {
         warnings
     }
 
-    /// Whether many events are late. The total counts too: the rows of an unsorted backlog stay wrong after it.
+    /// Whether many events are late. The total counts too: the rows of an unsorted backlog stay wrong after
+    /// it.
     fn is_unordered(&self) -> bool {
         self.late >= MIN_LATE.max((self.records - self.records_before) / 100) || self.late_share.exceeds(0.1)
     }

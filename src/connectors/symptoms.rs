@@ -8,7 +8,8 @@ use embergrid_core::{
     expr::{FieldPath, Part, RecordExpr},
 };
 
-/// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together share their `@time`.
+/// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together
+/// share their `@time`.
 pub(crate) fn collapsing_key(source: &SourceDefinition) -> Option<String> {
     let spec = &source.entry.spec;
     let map = &source.map.map;

@@ -12,7 +12,8 @@ use embergrid_api::resource::connection::Secret;
 use embergrid_base::types::{Error, Result};
 
 impl Options {
-    /// A client that trusts `ca`, or else the system's certificates, and presents a certificate with its key if it has one.
+    /// A client that trusts `ca`, or else the system's certificates, and presents a certificate with its key
+    /// if it has one.
     ///
     /// # Errors
     /// `invalid` if a secret is missing or is not PEM.

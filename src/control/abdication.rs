@@ -1,7 +1,8 @@
 //! PURE: leadership transfer, which openraft 0.9 lacks (protocol rule 105).
 //!
-//! A leader that should be replaced stops sending, so that its followers time out and elect another one. The group has
-//! no leader meanwhile, so an attempt is limited in time, and is not repeated soon. Time is counted in steps.
+//! A leader that should be replaced stops sending, so that its followers time out and elect another one. The
+//! group has no leader meanwhile, so an attempt is limited in time, and is not repeated soon. Time is counted
+//! in steps.
 
 use super::check_quorum::SILENT_STEPS;
 
@@ -19,8 +20,8 @@ impl Abdication {
         Abdication { steps_since_attempt: RETRY_STEPS }
     }
 
-    /// Advances one step. `is_wanted` is whether this node leads and should not. Returns whether it must be silent
-    /// during the next step.
+    /// Advances one step. `is_wanted` is whether this node leads and should not. Returns whether it must be
+    /// silent during the next step.
     pub(super) fn step(&mut self, is_wanted: bool) -> bool {
         self.steps_since_attempt = self.steps_since_attempt.saturating_add(1);
         if is_wanted && self.steps_since_attempt >= RETRY_STEPS {

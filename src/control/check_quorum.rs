@@ -10,7 +10,8 @@ use super::election_timer::REPLACED_STEPS;
 
 /// The time for which a new or resuming leader sends without responses from a majority: 500 ms.
 const SENDING_STEPS: u32 = 10;
-/// The same for a leader that had such responses. They count as recent for 300 ms, so it also sends for 500 ms in all.
+/// The same for a leader that had such responses. They count as recent for 300 ms, so it also sends for 500
+/// ms in all.
 const GRACE_STEPS: u32 = 4;
 /// The pause that follows, long enough for the followers to elect a new leader.
 pub(super) const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;

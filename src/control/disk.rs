@@ -111,7 +111,8 @@ impl Batch {
 
 /// The database, and the lock on its directory.
 pub(super) struct Disk {
-    /// A transaction holds the read lock. `None` after a rewrite that has left it unknown which file a restart will find.
+    /// A transaction holds the read lock. `None` after a rewrite that has left it unknown which file a
+    /// restart will find.
     database: RwLock<Option<Database>>,
     /// Serialises access to the snapshot and its metadata.
     pub(super) snapshot_lock: Mutex<()>,
@@ -178,7 +179,8 @@ impl Disk {
         RwLockReadGuard::try_map(self.database.read(), Option::as_ref).map_err(|_| redb::Error::PreviousIo)
     }
 
-    /// Replaces the file atomically by a copy of its live data, because deleted values stay in free pages. Other users wait.
+    /// Replaces the file atomically by a copy of its live data, because deleted values stay in free pages.
+    /// Other users wait.
     pub(super) fn rewrite(&self) -> Result<(), redb::Error> {
         let Some((dir, path)) = self.dir().zip(self.file()) else { return Ok(()) };
         let temporary = dir.join(format!("control{}", data_dir::TEMPORARY));

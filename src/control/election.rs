@@ -94,8 +94,9 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
 }
 
-/// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats, and clears `may_send` if no majority
-/// responds, or the leader is no longer a voter or avoids leading, so that another node gets elected.
+/// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats, and clears
+/// `may_send` if no majority responds, or the leader is no longer a voter or avoids leading, so that another
+/// node gets elected.
 pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
     let mut check_quorum = CheckQuorum::default();
     let mut abdication = Abdication::new();

@@ -254,8 +254,8 @@ impl Control {
         self.group.has_resigned.store(true, Ordering::Relaxed);
     }
 
-    /// Sets whether another voter would be a better leader. If so, this node steps down, and lets the others go first in
-    /// elections.
+    /// Sets whether another voter would be a better leader. If so, this node steps down, and lets the others
+    /// go first in elections.
     pub fn avoid_leading(&self, avoids: bool) {
         self.group.election_timer.lock().avoid_leading(avoids);
     }

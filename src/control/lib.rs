@@ -17,9 +17,9 @@
 //! of that cluster. The network refuses connections from members of other clusters.
 //!
 //! # Compilation
-//! Release builds optimise this crate for size. Generic code and the body of an `async fn` are compiled in the
-//! crate that uses them, so the public functions return boxed futures, and [`MetadataJson`] encodes metadata
-//! for other crates.
+//! Release builds optimise this crate for size. Generic code and the body of an `async fn` are compiled in
+//! the crate that uses them, so the public functions return boxed futures, and [`MetadataJson`] encodes
+//! metadata for other crates.
 
 mod abdication;
 mod administrator;

@@ -153,8 +153,8 @@ impl RaftLogStorage<Types> for Log {
         self.get_log_state().await.map(drop)
     }
 
-    /// Waits for a saved snapshot of the entries. openraft purges while another task still installs the leader's snapshot, and a
-    /// crash between the two would leave neither.
+    /// Waits for a saved snapshot of the entries. openraft purges while another task still installs the
+    /// leader's snapshot, and a crash between the two would leave neither.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let mut snapshot_end = self.disk.snapshot_end.subscribe();
         let settled = snapshot_end.wait_for(|end| end.is_none_or(|end| end > log_id.index));

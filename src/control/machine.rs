@@ -80,8 +80,8 @@ impl Machine {
         }
     }
 
-    /// Publishes the catalog. Changes of metadata, placement, jobs or sinks wake the watchers; session grants are
-    /// published without a wake-up.
+    /// Publishes the catalog. Changes of metadata, placement, jobs or sinks wake the watchers; session grants
+    /// are published without a wake-up.
     fn publish(&self) {
         self.published.send_if_modified(|shown| {
             let latest = &self.state.catalog;
@@ -164,7 +164,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// Replaces the snapshot on disk, unless that is newer: the leader's may be installed while this node builds its own.
+/// Replaces the snapshot on disk, unless that is newer: the leader's may be installed while this node builds
+/// its own.
 async fn save(disk: &Arc<Disk>, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<(), Fault> {
     blocking(disk, move |disk| {
         let _lock = disk.snapshot_lock.lock();

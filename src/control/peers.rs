@@ -29,8 +29,8 @@ use super::{
 use embergrid_base::types::{Class, Error, NodeId, Result};
 use embergrid_net::{Call, Lane, Net, Peer, Raw};
 
-/// The delay before an unreachable node is retried: below a heartbeat interval. With a longer delay, a node that
-/// has come back could time out and start an election.
+/// The delay before an unreachable node is retried: below a heartbeat interval. With a longer delay, a node
+/// that has come back could time out and start an election.
 const RETRY_DELAY: Duration = Duration::from_millis(60);
 /// The timeout of an AppendEntries request that carries entries.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);

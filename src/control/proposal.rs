@@ -158,8 +158,8 @@ impl Group {
         let needs_ping = submission.command().is_some_and(blames_silence);
         let proposal = Propose(Json(submission));
         let call = async {
-            // A node that sends but does not receive finds all its backups silent. If it could remove them, it would
-            // be left with the last copies, and no other node could take over (protocol rule 107).
+            // A node that sends but does not receive finds all its backups silent. If it could remove them,
+            // it would be left with the last copies, and no other node could take over (protocol rule 107).
             if needs_ping && let Err(error) = net.call(to, &Ping, PING_TIMEOUT).await {
                 return Ok(Outcome::Elsewhere(None, error));
             }

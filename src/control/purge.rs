@@ -1,6 +1,8 @@
-//! Purges of the control database (protocol rule 96). Its log has the SQL and the errors of jobs, and the hashes of erased entities.
+//! Purges of the control database (protocol rule 96). Its log has the SQL and the errors of jobs, and the
+//! hashes of erased entities.
 //!
-//! The catalog has lost those when a purge is enforced. Each node then compacts its log into a snapshot, and rewrites its file.
+//! The catalog has lost those when a purge is enforced. Each node then compacts its log into a snapshot, and
+//! rewrites its file.
 
 use std::{sync::Arc, time::Duration};
 

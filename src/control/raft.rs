@@ -37,14 +37,15 @@ const SNAPSHOT_PART_MS: u64 = 10_000;
 
 /// The interval of heartbeats.
 pub(super) const HEARTBEAT_MS: u64 = 100;
-/// The timeout of a heartbeat, which openraft takes from `heartbeat_interval`. A heartbeat that times out counts on neither side,
-/// so a shorter timeout would depose a leader that is only busy.
+/// The timeout of a heartbeat, which openraft takes from `heartbeat_interval`. A heartbeat that times out
+/// counts on neither side, so a shorter timeout would depose a leader that is only busy.
 const HEARTBEAT_TIMEOUT_MS: u64 = 250;
 
 /// A leader lease of 300 ms: two loaded cores can sustain that (see
 /// failure detection in the protocol document).
 ///
-/// With peers, the node's own [timer](super::election_timer) starts elections and sends heartbeats, instead of openraft's.
+/// With peers, the node's own [timer](super::election_timer) starts elections and sends heartbeats, instead
+/// of openraft's.
 pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
     let config = Config {
         enable_elect: !has_peers,

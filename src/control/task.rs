@@ -4,8 +4,9 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use embergrid_base::types::{Error, Result};
 
-/// The error of a request whose task has not finished. A runtime cancels its tasks when it shuts down, and another node may then
-/// serve the request. Otherwise the task has panicked, and `failure` says what it has failed to do.
+/// The error of a request whose task has not finished. A runtime cancels its tasks when it shuts down, and
+/// another node may then serve the request. Otherwise the task has panicked, and `failure` says what it has
+/// failed to do.
 pub fn task_error(failure: &str, error: &JoinError) -> Error {
     match error.is_cancelled() {
         true => Error::shutting_down(),

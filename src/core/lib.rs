@@ -1,7 +1,8 @@
 //! The core logic of Embergrid's grid.
 //!
-//! Every module but [`store`], which readers share, is a pure state machine: messages and the time in, effects out.
-//! That makes the protocol testable at a million steps a second. `embergrid-node` runs the machines.
+//! Every module but [`store`], which readers share, is a pure state machine: messages and the time in,
+//! effects out. That makes the protocol testable at a million steps a second. `embergrid-node` runs the
+//! machines.
 
 pub mod binding;
 pub mod comparison;

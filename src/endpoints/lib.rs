@@ -1,7 +1,7 @@
 //! The administrative calls of the service, as boxed futures for the adapters.
 //!
-//! The body of an `async fn` is compiled in the crate that polls it. Boxing the handlers here keeps them out of the server, which
-//! is optimised for speed, while the profile `release` optimises this crate for size.
+//! The body of an `async fn` is compiled in the crate that polls it. Boxing the handlers here keeps them out
+//! of the server, which is optimised for speed, while the profile `release` optimises this crate for size.
 
 // The futures of the service nest deeper than the default limit.
 #![recursion_limit = "256"]

@@ -13,12 +13,14 @@ use crate::{
 /// An implementation of the tensor operators. The operator reference lists the operators of each backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// The engine's own kernels and columnar programs. Uses burn-ndarray for the few operators that have no native kernel.
+    /// The engine's own kernels and columnar programs. Uses burn-ndarray for the few operators that have no
+    /// native kernel.
     #[default]
     Native,
     /// burn-ndarray, for every operator that burn supports.
     Ndarray,
-    /// burn-wgpu, on a GPU through Vulkan; needs the cargo feature `gpu`. Operators on 64-bit floats stay on the CPU.
+    /// burn-wgpu, on a GPU through Vulkan; needs the cargo feature `gpu`. Operators on 64-bit floats stay on
+    /// the CPU.
     Wgpu,
 }
 
@@ -98,7 +100,8 @@ impl FromStr for Backend {
 
 /// The way a loaded model is executed. Displayed as one line.
 ///
-/// The counts are of the optimised graph. A branch or loop counts as one native operator, whatever its body runs on.
+/// The counts are of the optimised graph. A branch or loop counts as one native operator, whatever its body
+/// runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execution {
     /// The model's backend.

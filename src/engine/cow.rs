@@ -2,7 +2,8 @@
 
 use crate::{Data, Tensor};
 
-/// An output of [`Model::run_borrowed`](crate::Model::run_borrowed): owned or borrowed, like a [`Cow`](std::borrow::Cow).
+/// An output of [`Model::run_borrowed`](crate::Model::run_borrowed): owned or borrowed, like a
+/// [`Cow`](std::borrow::Cow).
 #[derive(Clone, Debug, PartialEq)]
 pub enum CowTensor<'a> {
     /// Elements of any type. Strings are owned if the model ran operator by operator.

@@ -7,11 +7,14 @@ use super::{
     golden::{Tolerance, compare},
 };
 
-/// The magnitudes of the probe's rows. Statistics over a batch show most with outliers, which follow the ordinary rows.
+/// The magnitudes of the probe's rows. Statistics over a batch show most with outliers, which follow the
+/// ordinary rows.
 const SCALES: [f32; 5] = [1.0, 0.1, 30.0, 1e6, -1e4];
-/// The number of ordinary rows. Only their outputs are compared, because those of outliers have large rounding errors.
+/// The number of ordinary rows. Only their outputs are compared, because those of outliers have large
+/// rounding errors.
 const ORDINARY: usize = 3;
-/// The rows of each probe, and the integer in its outliers. A large one has a probe of its own, because it may be an invalid index.
+/// The rows of each probe, and the integer in its outliers. A large one has a probe of its own, because it
+/// may be an invalid index.
 const PROBES: [(usize, i32); 3] = [(ORDINARY, 1), (SCALES.len(), 1), (SCALES.len(), 1_000)];
 /// Kernels may round differently for different numbers of rows.
 const TOLERANCE: Tolerance = Tolerance { rtol: 1e-3, atol: 1e-4 };
@@ -23,7 +26,8 @@ pub enum BatchDependence {
     DynamicQuantization,
     /// Varied rows have given other outputs together than alone.
     Observed,
-    /// The graph has a tokenizer or an image decoder. A batch of texts would need padding, which changes results.
+    /// The graph has a tokenizer or an image decoder. A batch of texts would need padding, which changes
+    /// results.
     Preprocessing,
 }
 
@@ -40,8 +44,9 @@ impl fmt::Display for BatchDependence {
 }
 
 impl Model {
-    /// Has the model run row by row from now on if the rows of a batch would influence each other. `row` has a tensor of one row for
-    /// each input, of which only types and shapes matter; without it, only the operators are checked.
+    /// Has the model run row by row from now on if the rows of a batch would influence each other. `row` has
+    /// a tensor of one row for each input, of which only types and shapes matter; without it, only the
+    /// operators are checked.
     pub fn isolate_rows(&mut self, row: Option<&[Tensor]>) {
         // A columnar program treats each row separately by construction.
         if matches!(self.columnar, Some(Ok(_))) || self.runs_row_by_row() {
@@ -83,7 +88,8 @@ impl Model {
     }
 }
 
-/// Rows of the type and shape of `row`. The integers of ordinary rows are 0 or 1, which are valid as indices and as masks.
+/// Rows of the type and shape of `row`. The integers of ordinary rows are 0 or 1, which are valid as indices
+/// and as masks.
 fn varied_rows(row: &Tensor, rows: usize, outlier: i32) -> Tensor {
     let width = row.data.len();
     let len = rows * width;

@@ -157,13 +157,14 @@ impl Model {
         &self.outputs
     }
 
-    /// One element for an input that is tokenized or decoded: a text of the most tokens, or an image. Unlike a zero, it is valid,
-    /// and costs as much as a real row.
+    /// One element for an input that is tokenized or decoded: a text of the most tokens, or an image. Unlike
+    /// a zero, it is valid, and costs as much as a real row.
     pub fn example(&self, input: usize) -> Option<&Data> {
         self.examples.get(input)?.as_ref()
     }
 
-    /// Whether it tokenizes or decodes an input. The cost of a row then depends on its contents, and can be a thousand times the usual.
+    /// Whether it tokenizes or decodes an input. The cost of a row then depends on its contents, and can be a
+    /// thousand times the usual.
     pub fn preprocesses(&self) -> bool {
         self.examples.iter().any(Option::is_some)
     }
@@ -173,9 +174,11 @@ impl Model {
         self.example(input).map_or_else(|| Data::zeros(self.inputs[input].dtype, len), |it| it.cycled(len))
     }
 
-    /// The size of its weights and operators in bytes. Constants that loading has computed can make it far larger than its file.
+    /// The size of its weights and operators in bytes. Constants that loading has computed can make it far
+    /// larger than its file.
     ///
-    /// If its kernels hold more than that, such as packed weights or a tokenizer, it is their size. So a model takes up to twice this.
+    /// If its kernels hold more than that, such as packed weights or a tokenizer, it is their size. So a
+    /// model takes up to twice this.
     pub fn size(&self) -> usize {
         self.size
     }
@@ -211,7 +214,8 @@ impl Model {
         }
     }
 
-    /// Like [`Model::run`], for profilers: calls `finished` after each step, with the operator's name and what ran it.
+    /// Like [`Model::run`], for profilers: calls `finished` after each step, with the operator's name and
+    /// what ran it.
     pub fn run_traced(
         &self,
         inputs: &[TensorView<'_>],

@@ -1,4 +1,5 @@
-//! Runs a model that was exported with a batch size of 1, or whose rows must be isolated, on several rows, one at a time.
+//! Runs a model that was exported with a batch size of 1, or whose rows must be isolated, on several rows,
+//! one at a time.
 
 use super::{
     Dim, Error, Port, Tensor, TensorView, budget,
@@ -6,7 +7,8 @@ use super::{
     tensor::each_data,
 };
 
-/// The number of rows, if there are several, and they must be isolated or all inputs declare a batch size of 1.
+/// The number of rows, if there are several, and they must be isolated or all inputs declare a batch size
+/// of 1.
 pub(super) fn rows(ports: &[Port], given: &[TensorView<'_>], is_isolated: bool) -> Option<usize> {
     let rows = *given.first()?.shape().first()?;
     let is_for_one = |port: &Port| port.shape.first() == Some(&Dim::Fixed(1));

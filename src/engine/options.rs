@@ -71,8 +71,8 @@ pub struct Options {
     pub backend: Option<Backend>,
     /// The resource limits.
     pub limits: Limits,
-    /// Whether the native backend compiles a model that treats each row separately to one program over tiles of rows.
-    /// Otherwise models run operator by operator.
+    /// Whether the native backend compiles a model that treats each row separately to one program over tiles
+    /// of rows. Otherwise models run operator by operator.
     pub columnar: bool,
 }
 
@@ -83,7 +83,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Whether native kernels are preferred to burn's. [`Model::load`](crate::Model::load) has resolved the default.
+    /// Whether native kernels are preferred to burn's. [`Model::load`](crate::Model::load) has resolved the
+    /// default.
     pub(crate) fn is_native(&self) -> bool {
         self.backend.unwrap_or_default() == Backend::Native
     }

@@ -1,7 +1,8 @@
 //! Software prefetch of the weights of large layers.
 //!
-//! A kernel passes over one panel of weights several times. Without prefetching, the first pass waits for memory, and the memory
-//! is idle during the others. So each pass loads a share of the next panel, a little with each step.
+//! A kernel passes over one panel of weights several times. Without prefetching, the first pass waits for
+//! memory, and the memory is idle during the others. So each pass loads a share of the next panel, a little
+//! with each step.
 
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -15,14 +16,16 @@ pub(crate) struct Prefetch {
 }
 
 impl Prefetch {
-    /// The share of `next` for one of `passes` passes, each with as many steps as `next` has elements. `next` may be empty.
+    /// The share of `next` for one of `passes` passes, each with as many steps as `next` has elements. `next`
+    /// may be empty.
     #[inline(always)]
     pub(crate) fn share<T>(next: &[T], pass: usize, passes: usize) -> Prefetch {
         let stride = if next.is_empty() { 0 } else { size_of::<T>().div_ceil(passes).min(CACHE_LINE_BYTES) };
         Prefetch { start: next.as_ptr().cast::<u8>().wrapping_add(pass * stride * next.len()), stride }
     }
 
-    /// Requests the cache line of a step, and does not wait for it. Stable Rust has that instruction only for x86.
+    /// Requests the cache line of a step, and does not wait for it. Stable Rust has that instruction only for
+    /// x86.
     #[inline(always)]
     pub(crate) fn step(self, index: usize) {
         let _address = self.start.wrapping_add(index * self.stride);

@@ -17,7 +17,8 @@ macro_rules! vectorized {
 
 pub(crate) use vectorized;
 
-/// The bound makes the closure an `FnOnce`. Any other kind is called through a shim that is not inlined, and runs as SSE2.
+/// The bound makes the closure an `FnOnce`. Any other kind is called through a shim that is not inlined, and
+/// runs as SSE2.
 #[inline(always)]
 pub(crate) fn dispatch<R>(work: impl FnOnce() -> R) -> R {
     Arch::new().dispatch(work)

@@ -8,10 +8,12 @@ use super::{
 };
 
 impl Model {
-    /// Cuts `inputs` along their first dimension into parts of at most `max_rows` rows, which is not 0. The outputs of the parts are
-    /// joined with [`Tensor::append_rows`]. Rows must be [isolated](Self::isolate_rows).
+    /// Cuts `inputs` along their first dimension into parts of at most `max_rows` rows, which is not 0. The
+    /// outputs of the parts are joined with [`Tensor::append_rows`]. Rows must be
+    /// [isolated](Self::isolate_rows).
     ///
-    /// Returns `None` if one part holds all rows, or if the first dimension of an input or output does not count them.
+    /// Returns `None` if one part holds all rows, or if the first dimension of an input or output does not
+    /// count them.
     pub fn split(&self, inputs: &[Tensor], max_rows: usize) -> Option<Vec<Vec<Tensor>>> {
         let rows = *inputs.first()?.shape.first().filter(|rows| **rows > max_rows)?;
         let ports = || self.inputs.iter().chain(&self.outputs).map(|Port { shape, .. }| shape.first());

@@ -27,7 +27,8 @@ pub(crate) fn transpose<'a, T: Pod>(
     }
 }
 
-/// Turns rows of `width` elements into columns of `lanes` elements. Lanes beyond the rows are left as they are.
+/// Turns rows of `width` elements into columns of `lanes` elements. Lanes beyond the rows are left as they
+/// are.
 pub(crate) fn to_columns<T: Pod>(rows: &[T], width: usize, columns: &mut [T], lanes: usize) {
     fn deinterleave<T: Copy, const WIDTH: usize>(rows: &[T], columns: &mut [T], lanes: usize) {
         for index in 0..WIDTH {

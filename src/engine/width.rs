@@ -1,4 +1,5 @@
-//! Tensors by the width of their elements. Code that only moves elements is compiled for six types instead of thirteen.
+//! Tensors by the width of their elements. Code that only moves elements is compiled for six types instead of
+//! thirteen.
 
 use bytemuck::{allocation::cast_vec, cast_slice};
 
@@ -31,8 +32,8 @@ macro_rules! same_width {
 
 same_width!(F32: U32, F64: U64, F16: U16, I64: U64, I32: U32, I16: U16, I8: U8);
 
-/// Evaluates an expression that moves the elements of a view into new [`Data`], with numbers seen as unsigned integers.
-/// Further operands must be made [unsigned](TensorView::unsigned) too.
+/// Evaluates an expression that moves the elements of a view into new [`Data`], with numbers seen as unsigned
+/// integers. Further operands must be made [unsigned](TensorView::unsigned) too.
 macro_rules! each_width {
     ($view:expr, $of:ident => $body:expr) => {{
         use $crate::TensorView;

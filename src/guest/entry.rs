@@ -13,8 +13,9 @@ use crate::{
 
 /// One key of a map, and its row if it has one. No other write changes the row during the call.
 ///
-/// Methods return an error if a value does not fit its Rust type. If the grid refuses something, such as an unknown column, a value
-/// out of range or a model that is not deployed, the call ends at once with that error, and changes nothing.
+/// Methods return an error if a value does not fit its Rust type. If the grid refuses something, such as an
+/// unknown column, a value out of range or a model that is not deployed, the call ends at once with that
+/// error, and changes nothing.
 #[derive(Debug)]
 pub struct Entry {
     /// MessagePack on its way in or out.
@@ -35,16 +36,18 @@ impl Entry {
 
     /// The row with the changes of this call; none if there is no row.
     ///
-    /// Each field of a struct must be a column, and each alias too; other columns are left out. A nullable column is an `Option`, a
-    /// timestamp an `i64` of milliseconds since the Unix epoch, and a vector a `Vec<f32>`. Scores and features have their stored
-    /// values. The value of a plain map is a `Vec<u8>` or a `String`.
+    /// Each field of a struct must be a column, and each alias too; other columns are left out. A nullable
+    /// column is an `Option`, a timestamp an `i64` of milliseconds since the Unix epoch, and a vector a
+    /// `Vec<f32>`. Scores and features have their stored values. The value of a plain map is a `Vec<u8>` or a
+    /// `String`.
     pub fn get<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
         let len = send(imports::get_row, self.names_of::<T>()?);
         self.decode(len, "the row")
     }
 
-    /// Sets the columns that a struct or a map names, and leaves the others. It creates the row if there is none; the other columns
-    /// are then null, but for the affinity. Only columns that clients write can be set.
+    /// Sets the columns that a struct or a map names, and leaves the others. It creates the row if there is
+    /// none; the other columns are then null, but for the affinity. Only columns that clients write can be
+    /// set.
     pub fn set<T: Serialize + ?Sized>(&mut self, columns: &T) -> Result<()> {
         self.encode(columns).map(|columns| send(imports::set_row, columns))
     }
@@ -61,8 +64,8 @@ impl Entry {
         imports::get_time()
     }
 
-    /// The rolling features of the key's entity, over its committed events until [`now`](Self::now). Each field of a struct must be
-    /// a feature.
+    /// The rolling features of the key's entity, over its committed events until [`now`](Self::now). Each
+    /// field of a struct must be a feature.
     pub fn features<T: DeserializeOwned>(&mut self) -> Result<T> {
         let len = send(imports::get_features, self.names_of::<T>()?);
         self.decode(len, "the features")
@@ -70,8 +73,9 @@ impl Entry {
 
     /// Asks a deployed model for a score. The caller needs the grant `predict` on it.
     ///
-    /// `model` is `name@alias`, `name@1`, or `name` for the highest version. `output` is named as in a binding, such as
-    /// `probabilities.fraud`. `features` is a struct or a map that names every feature of the model.
+    /// `model` is `name@alias`, `name@1`, or `name` for the highest version. `output` is named as in a
+    /// binding, such as `probabilities.fraud`. `features` is a struct or a map that names every feature of
+    /// the model.
     pub fn score<S: DeserializeOwned>(
         &mut self,
         model: &str,

@@ -18,8 +18,9 @@
 //! embergrid_guest::export!(add);
 //! ```
 //!
-//! Give the crate `crate-type = ["cdylib"]`, build it with `cargo build --release --target wasm32-unknown-unknown`, and deploy it
-//! with `embergrid processor deploy`. If the function returns an error or panics, the row stays as it was.
+//! Give the crate `crate-type = ["cdylib"]`, build it with
+//! `cargo build --release --target wasm32-unknown-unknown`, and deploy it with `embergrid processor deploy`.
+//! If the function returns an error or panics, the row stays as it was.
 
 mod entry;
 mod fields;
@@ -44,8 +45,8 @@ impl<E: Display> From<E> for Error {
     }
 }
 
-/// Makes a function `fn(&mut Entry, A) -> Result<R>` the processor of this module. `A` is deserialized from the caller's argument,
-/// and `R` is serialized for the reply. Either may be `()`.
+/// Makes a function `fn(&mut Entry, A) -> Result<R>` the processor of this module. `A` is deserialized from
+/// the caller's argument, and `R` is serialized for the reply. Either may be `()`.
 #[macro_export]
 macro_rules! export {
     ($function:path) => {
@@ -69,7 +70,8 @@ pub fn run<A: DeserializeOwned, R: Serialize>(function: impl FnOnce(&mut Entry, 
         }))
     });
     thread_local! {
-        /// Its buffers serve all calls of an instance: in an interpreter, an allocation takes as long as a small call.
+        /// Its buffers serve all calls of an instance: in an interpreter, an allocation takes as long as a
+        /// small call.
         static ENTRY: RefCell<Entry> = const { RefCell::new(Entry::new()) };
     }
     ENTRY.with_borrow_mut(|entry| {

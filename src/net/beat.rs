@@ -10,8 +10,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 /// The time between two beats.
 pub const BEAT: Duration = Duration::from_millis(50);
 
-/// It falls on a whole millisecond of the wall clock. A node's monotonic clock starts on a beat, so the two clocks begin each
-/// millisecond together, and nodes agree on the microseconds of cluster time as closely as their wall clocks do.
+/// It falls on a whole millisecond of the wall clock. A node's monotonic clock starts on a beat, so the two
+/// clocks begin each millisecond together, and nodes agree on the microseconds of cluster time as closely as
+/// their wall clocks do.
 #[expect(clippy::disallowed_methods, reason = "the node's clock starts on a beat")]
 static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(|| {
     let now = Instant::now();
@@ -24,7 +25,8 @@ pub fn since_beat() -> Duration {
     last_beat().elapsed()
 }
 
-/// An interval that ticks at once, and from then on with the beat. `period` is a multiple of [`BEAT`]. Missed ticks are skipped.
+/// An interval that ticks at once, and from then on with the beat. `period` is a multiple of [`BEAT`]. Missed
+/// ticks are skipped.
 pub fn on_beat(period: Duration) -> Interval {
     let mut ticks = interval_at(last_beat(), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -1,7 +1,7 @@
 //! Calls: requests with a response and a deadline.
 //!
-//! If the link between two nodes is bad, a third one can *relay* their calls. It passes the request and the response on as bytes,
-//! and tells the callee who has called.
+//! If the link between two nodes is bad, a third one can *relay* their calls. It passes the request and the
+//! response on as bytes, and tells the callee who has called.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The response.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The part of an encoded response that must live until the caller has received it, such as the reservation of its memory.
+    /// The part of an encoded response that must live until the caller has received it, such as the
+    /// reservation of its memory.
     fn guard(_answer: Self::Answer) -> Option<Box<dyn Send>> {
         None
     }

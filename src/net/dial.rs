@@ -178,8 +178,8 @@ impl Shared {
         self.hello(purpose).check(hello)
     }
 
-    /// Sends a hello whenever this node's identity changes, and checks those of the peer, until the connection ends or a check
-    /// fails. `publish` gets each hello of the peer.
+    /// Sends a hello whenever this node's identity changes, and checks those of the peer, until the
+    /// connection ends or a check fails. `publish` gets each hello of the peer.
     pub(super) async fn exchange_hellos(
         &self,
         connection: &Connection,

@@ -48,7 +48,8 @@ fn head(bytes: usize, max: usize) -> Result<[u8; HEAD_BYTES], Oversized> {
     }
 }
 
-/// Splits a stream into messages. Memory grows with the received bytes, and not with the lengths that a peer claims.
+/// Splits a stream into messages. Memory grows with the received bytes, and not with the lengths that a peer
+/// claims.
 #[derive(Debug)]
 pub(super) struct Deframer {
     buffer: BytesMut,

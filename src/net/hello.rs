@@ -38,7 +38,8 @@ pub struct Peer {
     pub cluster: u64,
 }
 
-/// A node's identity, address and purpose. It is sent at the start of each connection, and whenever the identity changes.
+/// A node's identity, address and purpose. It is sent at the start of each connection, and whenever the
+/// identity changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) peer: Peer,

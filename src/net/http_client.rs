@@ -1,4 +1,5 @@
-//! A small HTTP client, for OpenID Connect providers, and for the schema registry and the token endpoint of Kafka.
+//! A small HTTP client, for OpenID Connect providers, and for the schema registry and the token endpoint of
+//! Kafka.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +31,8 @@ pub struct Http {
 }
 
 impl Http {
-    /// Trusts the system's certificates and those in the PEM text `ca`. It reads files, and so blocks briefly.
+    /// Trusts the system's certificates and those in the PEM text `ca`. It reads files, and so blocks
+    /// briefly.
     pub fn new(ca: Option<&str>, login: Option<(&str, &str)>) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

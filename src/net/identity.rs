@@ -33,7 +33,8 @@ use embergrid_types::{Error, NodeId, Result};
 pub(super) const ANY_NODE: &str = "node.embergrid.internal";
 /// The ALPN protocol of the peer port.
 const PROTOCOL: &[u8] = b"embergrid-peer";
-/// Iterations of PBKDF2: some tens of milliseconds at each start of a node, and for each guess of an attacker.
+/// Iterations of PBKDF2: some tens of milliseconds at each start of a node, and for each guess of an
+/// attacker.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).expect("not zero");
 /// An Ed25519 key in PKCS #8 is this and the 32 bytes of the seed (RFC 8410).
 const PKCS8_HEAD: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];

@@ -2,14 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The number of streams for the one-way messages of the data lane, and of the bulk lane. Messages with the same key share one.
+/// The number of streams for the one-way messages of the data lane, and of the bulk lane. Messages with the
+/// same key share one.
 pub(super) const KEYED_STREAMS: usize = 8;
-/// The stream of a data connection that carries the one-way messages of the control lane. Heartbeats thus share packets and
-/// acknowledgements with replication, and do not compete with forwarded requests.
+/// The stream of a data connection that carries the one-way messages of the control lane. Heartbeats thus
+/// share packets and acknowledgements with replication, and do not compete with forwarded requests.
 pub(super) const HEARTBEAT_STREAM: usize = KEYED_STREAMS;
 /// The flow control window of a stream.
 pub(super) const STREAM_WINDOW: u32 = 2 << 20;
-/// The windows of a data connection. The keyed streams together cannot exhaust them, and so cannot block heartbeats.
+/// The windows of a data connection. The keyed streams together cannot exhaust them, and so cannot block
+/// heartbeats.
 const DATA_WINDOW: u32 = (KEYED_STREAMS as u32 + 2) * STREAM_WINDOW;
 
 /// A class of traffic with connections of its own, so that copies of partitions do not delay beacons.
@@ -59,7 +61,8 @@ impl Lane {
         if index == HEARTBEAT_STREAM { Lane::Control } else { self }
     }
 
-    /// The priority of its one-way messages within a connection. Calls have 0, and higher ones are sent first.
+    /// The priority of its one-way messages within a connection. Calls have 0, and higher ones are sent
+    /// first.
     pub(super) fn priority(self) -> i32 {
         match self {
             Lane::Control => 1,

@@ -1,8 +1,10 @@
-//! QUIC and TCP between nodes, a node's metrics ([`telemetry`]), and its requests to other servers ([`http_client`]).
+//! QUIC and TCP between nodes, a node's metrics ([`telemetry`]), and its requests to other servers
+//! ([`http_client`]).
 //!
 //! # Connections
-//! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel with the
-//! replies. Either node dials a lane that it needs; if both do, the one with the lower id turns the other down.
+//! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel
+//! with the replies. Either node dials a lane that it needs; if both do, the one with the lower id turns the
+//! other down.
 //!
 //! Members of the cluster are dialled
 //! indefinitely ([`Net::list`]). Other nodes, found through a seed or because they dialled, get only a
@@ -15,17 +17,19 @@
 //! reason, at most once a minute.
 //!
 //! # Messages
-//! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own. A third node may relay them
-//!   ([`Net::set_relays`]).
+//! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own. A third node may
+//!   relay them ([`Net::set_relays`]).
 //! * *One-way messages* ([`Net::send`]): beacons on the control lane, frames of the partition replicas on the
 //!   data lane, copies of partitions on the bulk lane. The sender writes them to their stream itself. While
 //!   flow control blocks that, they wait in an outbox of bounded size. Messages
 //!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
 //!   connection: the replicas retransmit it.
 //!
-//! The data lane also has [`tcp`] connections, which carry one-way messages at less cost ([`Net::send_by_tcp`]).
+//! The data lane also has [`tcp`] connections, which carry one-way messages at less cost
+//! ([`Net::send_by_tcp`]).
 //!
-//! Higher layers define the message types. This crate knows only the [`codec`](embergrid_types::codec) that encodes them.
+//! Higher layers define the message types. This crate knows only the [`codec`](embergrid_types::codec) that
+//! encodes them.
 //!
 //! # Limits
 //! All input is bounded before memory is allocated for it: concurrent handshakes, hellos, messages, streams,

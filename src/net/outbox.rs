@@ -23,8 +23,8 @@ pub(super) enum Pushed {
     Closed,
 }
 
-/// Write-through buffers for the streams of one connection. Any thread writes to a stream without waiting. The bytes that flow
-/// control holds back form the stream's backlog, which the connection's task flushes.
+/// Write-through buffers for the streams of one connection. Any thread writes to a stream without waiting.
+/// The bytes that flow control holds back form the stream's backlog, which the connection's task flushes.
 #[derive(Debug)]
 pub(super) struct Outbox<S = SendStream> {
     /// The limit of `backlog_bytes`. Concurrent senders may exceed it by one message for each stream.

@@ -32,7 +32,8 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Spawns a task in `streams` for each stream that the peer opens, until the connection ends or the peer violates the protocol.
+    /// Spawns a task in `streams` for each stream that the peer opens, until the connection ends or the peer
+    /// violates the protocol.
     pub(super) async fn run(
         &self,
         connection: &Connection,
@@ -107,7 +108,8 @@ impl Receiver {
             answer = timeout(within, self.respond(request)) => {
                 answer.unwrap_or_else(|_| Err(timed_out(self.shared.me(), &name, within)))
             }
-            // Abandoned calls to a node that has crashed would otherwise use up the caller's streams to this one.
+            // Abandoned calls to a node that has crashed would otherwise use up the caller's streams to this
+            // one.
             _ = send.stopped(), if is_relayed_here => return Ok(()),
         };
         let answer = answer.unwrap_or_else(|error| frame_answer::<()>(&Err(error), self.lane).into());

@@ -151,7 +151,8 @@ impl From<ConnectionError> for Refusal {
         match &error {
             ConnectionError::TransportError(fault) if fault.code == unknown => wrong_secret(),
             ConnectionError::ConnectionClosed(close) if close.error_code == unknown => wrong_secret(),
-            // QUIC hides the reason of a close during the handshake. A node abandons an attempt when it begins a newer one.
+            // QUIC hides the reason of a close during the handshake. A node abandons an attempt when it
+            // begins a newer one.
             ConnectionError::ConnectionClosed(close)
                 if close.error_code == TransportErrorCode::APPLICATION_ERROR =>
             {

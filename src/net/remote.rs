@@ -46,7 +46,8 @@ struct LaneState {
     connection: watch::Sender<Option<LiveConnection>>,
     /// The newest connection, which may still wait for `serving`.
     latest: Mutex<Option<Connection>>,
-    /// Held while a connection is served. Otherwise the messages of two connections would mix, and lose their order.
+    /// Held while a connection is served. Otherwise the messages of two connections would mix, and lose their
+    /// order.
     serving: tokio::sync::Mutex<()>,
 }
 
@@ -179,7 +180,8 @@ impl Remote {
         }
     }
 
-    /// Sends and receives on a connection until it ends, whichever side has dialled it. It replaces the lane's previous one.
+    /// Sends and receives on a connection until it ends, whichever side has dialled it. It replaces the
+    /// lane's previous one.
     pub(super) async fn serve(&self, shared: &Arc<Shared>, lane: Lane, peer: PeerConnection) -> Refusal {
         let PeerConnection { connection, mut hellos, hello, mut own } = peer;
         let state = &self.lanes[lane as usize];

@@ -15,7 +15,8 @@ use embergrid_types::NodeId;
 /// The interval of lookups while all nodes of a seed are connected.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Looks for nodes at a seed until the task is aborted. A name may resolve to several nodes, which come and go.
+/// Looks for nodes at a seed until the task is aborted. A name may resolve to several nodes, which come and
+/// go.
 pub(super) async fn watch(shared: Arc<Shared>, seed: String) {
     let mut backoff = REDIAL;
     let mut known = HashMap::new();
@@ -31,7 +32,8 @@ pub(super) async fn watch(shared: Arc<Shared>, seed: String) {
     }
 }
 
-/// Probes each address of a seed whose node is not connected. If some fail, a node's refusal is preferred to silence.
+/// Probes each address of a seed whose node is not connected. If some fail, a node's refusal is preferred to
+/// silence.
 async fn probe_all(
     shared: &Arc<Shared>,
     seed: &str,
@@ -63,7 +65,8 @@ async fn probe_all(
 }
 
 impl Net {
-    /// Cause and remedy if this node has no peer, and a seed belongs to another cluster. A node with peers is not at fault.
+    /// Cause and remedy if this node has no peer, and a seed belongs to another cluster. A node with peers is
+    /// not at fault.
     pub fn foreign_seed(&self) -> Option<String> {
         let (seed, refusal) = self.failed_seed(|reason| reason == Reason::Cluster)?;
         Some(format!(

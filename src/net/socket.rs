@@ -15,8 +15,8 @@ use quinn::{
 };
 use tokio::{io::Interest, net::UdpSocket};
 
-/// A socket that takes a short read as the end of its queue, as tokio does for TCP. quinn's own reads until `EAGAIN`, which costs a
-/// second system call at every wake-up.
+/// A socket that takes a short read as the end of its queue, as tokio does for TCP. quinn's own reads until
+/// `EAGAIN`, which costs a second system call at every wake-up.
 #[derive(Debug)]
 pub(super) struct PeerSocket {
     socket: UdpSocket,

@@ -84,7 +84,8 @@ impl Net {
         self.0.local
     }
 
-    /// Sets this node's incarnation and cluster, and announces them to all peers. Peers of other clusters are disconnected.
+    /// Sets this node's incarnation and cluster, and announces them to all peers. Peers of other clusters are
+    /// disconnected.
     pub fn introduce(&self, incarnation: Incarnation, cluster: u64) {
         let news = Peer { node: self.0.me(), incarnation, cluster };
         self.0.own.send_if_modified(|own| std::mem::replace(own, news) != news);
@@ -118,8 +119,8 @@ impl Net {
         self.0.handlers.answer(handler);
     }
 
-    /// Registers the handler for the one-way messages of a lane, which all have one type. The task that reads the connection
-    /// calls it, in order for messages with the same key. It must not block.
+    /// Registers the handler for the one-way messages of a lane, which all have one type. The task that reads
+    /// the connection calls it, in order for messages with the same key. It must not block.
     pub fn receive<M: DeserializeOwned>(
         &self,
         lane: Lane,
@@ -128,8 +129,8 @@ impl Net {
         self.0.handlers.receive(lane, handler);
     }
 
-    /// Sets the peers behind a bad link, each with the node that relays the calls to it. One-way messages are never relayed, so
-    /// heartbeats still show the state of the link.
+    /// Sets the peers behind a bad link, each with the node that relays the calls to it. One-way messages are
+    /// never relayed, so heartbeats still show the state of the link.
     pub fn set_relays(&self, relays: BTreeMap<NodeId, NodeId>) {
         *self.0.relays.write() = relays;
     }
@@ -141,7 +142,8 @@ impl Net {
 
     /// The connection for a call to a peer: that of its relay, or else its own.
     fn route(&self, to: NodeId, lane: Lane) -> Option<(Connection, Route)> {
-        // If the relay has crashed, the two ends may be the only majority, and must use their link as soon as it works.
+        // If the relay has crashed, the two ends may be the only majority, and must use their link as soon as
+        // it works.
         let relay = self.0.relays.read().get(&to).copied();
         if let Some(connection) = relay.and_then(|relay| self.0.connection(relay, lane)) {
             return Some((connection, Route::To(to)));
@@ -151,15 +153,16 @@ impl Net {
 
     /// Calls another node.
     ///
-    /// Without a connection it fails at once with `unavailable`. A later `unavailable` or `deadline` means that the request may
-    /// have taken effect.
+    /// Without a connection it fails at once with `unavailable`. A later `unavailable` or `deadline` means
+    /// that the request may have taken effect.
     pub async fn call<C: Call>(&self, to: NodeId, request: &C, within: Duration) -> Result<C::Answer> {
         let (connection, route) = self.route(to, C::LANE).ok_or_else(|| not_connected(to))?;
         call::call(&connection, to, route, request, within, self.0.lane(C::LANE)).await
     }
 
     /// Sends a one-way message, from any thread and without waiting. Messages with the same key arrive in
-    /// order, as long as the connection lasts. Those of the control lane may change connections, and so overtake each other.
+    /// order, as long as the connection lasts. Those of the control lane may change connections, and so
+    /// overtake each other.
     ///
     /// Returns false, and counts a drop, if there is no connection, the outbox is full, or the message
     /// exceeds the lane's limit. An accepted message may still be lost with the connection.
@@ -167,8 +170,9 @@ impl Net {
         self.push(to, lane, message, |remote, framed| (remote.send(lane, key, framed), self.0.lane(lane)))
     }
 
-    /// Sends a one-way message of the data lane by TCP, or like [`send`](Self::send) while there is no TCP connection. The two keep no
-    /// order with each other. TCP takes less CPU time than QUIC, but may stall for a second after lost packets.
+    /// Sends a one-way message of the data lane by TCP, or like [`send`](Self::send) while there is no TCP
+    /// connection. The two keep no order with each other. TCP takes less CPU time than QUIC, but may stall
+    /// for a second after lost packets.
     pub fn send_by_tcp<M: Serialize>(&self, to: NodeId, key: u16, message: &M) -> bool {
         self.push(to, Lane::Data, message, |remote, framed| {
             match remote.tcp[usize::from(key) % tcp::SLOTS].send(framed) {

@@ -23,13 +23,14 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Peers are close. With the standard's 333 ms, each packet lost in the handshake would cost a third of a
 /// second.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
-/// The limit of path MTU discovery. On loopback and with jumbo frames one packet holds the frames of a worker's tick. A system
-/// call sends ten packets, which fit into its 64 KiB.
+/// The limit of path MTU discovery. On loopback and with jumbo frames one packet holds the frames of a
+/// worker's tick. A system call sends ten packets, which fit into its 64 KiB.
 const MAX_PACKET_BYTES: u16 = 6_000;
-/// The number of packets whose acknowledgement may wait for a packet in the other direction. A sender whose congestion window
-/// has shrunk to this stalls for [`ACK_DELAY`].
+/// The number of packets whose acknowledgement may wait for a packet in the other direction. A sender whose
+/// congestion window has shrunk to this stalls for [`ACK_DELAY`].
 const ACK_THRESHOLD: u32 = 3;
-/// The longest delay of an acknowledgement: QUIC's default, and the most that quinn allows between near peers.
+/// The longest delay of an acknowledgement: QUIC's default, and the most that quinn allows between near
+/// peers.
 const ACK_DELAY: Duration = Duration::from_millis(25);
 /// The maximum number of handshakes that wait to be accepted, and their buffer sizes.
 const MAX_INCOMING: usize = 256;

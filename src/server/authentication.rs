@@ -40,7 +40,8 @@ pub(super) struct Authenticator {
 }
 
 impl Authenticator {
-    /// Identifies the caller of a request, who is charged its memory and time from now on. A refusal is written to the audit log.
+    /// Identifies the caller of a request, who is charged its memory and time from now on. A refusal is
+    /// written to the audit log.
     pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
         let connection = request.extensions.get::<Connection>();
         let call = call_at(request.uri.path());

@@ -1,4 +1,5 @@
-//! Protection against cross-site requests and DNS rebinding: refuses browser requests from pages of another origin.
+//! Protection against cross-site requests and DNS rebinding: refuses browser requests from pages of another
+//! origin.
 //!
 //! A browser sends some requests to any address without a CORS preflight, including gRPC over HTTP/1.1. A
 //! page can also make its own host name resolve to an address that only the visitor can reach (DNS

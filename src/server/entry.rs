@@ -39,9 +39,11 @@ use embergrid_node::{
 };
 use embergrid_service::stream::fault;
 
-/// Exempt from the body limits: a session may be idle indefinitely, and reserves memory for each frame itself.
+/// Exempt from the body limits: a session may be idle indefinitely, and reserves memory for each frame
+/// itself.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
-/// Exempt from the body limits: a restore is as large as its backup, and is read only as fast as it is stored.
+/// Exempt from the body limits: a restore is as large as its backup, and is read only as fast as it is
+/// stored.
 const RESTORE: &str = "/embergrid.v1.Admin/Restore";
 /// The path prefixes that are allowed on a connection beyond the limit.
 const HEALTH: [&str; 2] = ["/health/", "/v2/health/"];
@@ -114,7 +116,8 @@ impl Admission {
     }
 
     fn check(&self, request: &Request, active: Option<&mut ActiveRequest>) -> Result<()> {
-        // With TLS, a browser has verified the host against the certificate. Without TLS, a browser never uses HTTP/2.
+        // With TLS, a browser has verified the host against the certificate. Without TLS, a browser never
+        // uses HTTP/2.
         let is_encrypted =
             request.extensions().get::<Connection>().is_some_and(|connection| connection.is_encrypted);
         let is_own =

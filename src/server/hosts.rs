@@ -31,7 +31,8 @@ impl Hosts {
         Hosts { listed: Vec::new(), is_on_loopback: true, grid: None }
     }
 
-    /// Whether the node accepts this host. IP addresses are always accepted, because DNS rebinding needs a name.
+    /// Whether the node accepts this host. IP addresses are always accepted, because DNS rebinding needs a
+    /// name.
     pub(super) fn contain(&self, host: &str) -> bool {
         let Some(grid) = &self.grid else { return true };
         is_address(host)

@@ -1,10 +1,11 @@
 //! The client port: gRPC and HTTP.
 //!
-//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, `/ui` is the console, and everything else is the HTTP API.
-//! Both protocols are adapters that translate requests into calls of the [`Service`], which checks grants and writes the audit log.
+//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, `/ui` is the console, and
+//! everything else is the HTTP API. Both protocols are adapters that translate requests into calls of the
+//! [`Service`], which checks grants and writes the audit log.
 //!
-//! Every request passes through one entry point, which bounds it before it is decoded, and is then authenticated. Connections
-//! are counted, and idle ones are closed to admit new ones.
+//! Every request passes through one entry point, which bounds it before it is decoded, and is then
+//! authenticated. Connections are counted, and idle ones are closed to admit new ones.
 
 // The futures of axum and tonic nest deeper than the default limit.
 #![recursion_limit = "256"]

@@ -1,4 +1,5 @@
-//! Protection against clients that do not read: the body of every response counts against the budget until it is sent.
+//! Protection against clients that do not read: the body of every response counts against the budget until it
+//! is sent.
 
 use std::{
     pin::Pin,
@@ -19,7 +20,8 @@ use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
 
 /// Shorter chunks are counted only together with later ones.
 const SHORT_BYTES: usize = 2 << 10;
-/// The memory of an HTTP/2 stream whose answer waits. It is counted with the first chunk, which is therefore never short.
+/// The memory of an HTTP/2 stream whose answer waits. It is counted with the first chunk, which is therefore
+/// never short.
 const STREAM_BYTES: usize = SHORT_BYTES;
 
 /// The body of a response. The request counts as in flight until the whole body is sent.
@@ -30,9 +32,11 @@ pub(super) struct ResponseBody {
     tenant: Tenant,
     /// `None` for a body that is complete, and takes no time.
     gate: Option<Gate>,
-    /// Whether the body has been polled. Until then, a unary answer is built but not charged, so it must not wait at the gate.
+    /// Whether the body has been polled. Until then, a unary answer is built but not charged, so it must not
+    /// wait at the gate.
     has_begun: bool,
-    /// The bytes of the short chunks since the last charge. Chunks leave in order, so a later one carries their charge.
+    /// The bytes of the short chunks since the last charge. Chunks leave in order, so a later one carries
+    /// their charge.
     uncharged: usize,
     /// The wait for evictions before the next chunk.
     pause: Option<BoxFuture<'static, ()>>,
@@ -65,8 +69,8 @@ impl ResponseBody {
         ResponseBody { body, active, gate, has_begun: false, budget, tenant, uncharged, pause: None }
     }
 
-    /// Waits before a stream encodes its next chunk. Otherwise all streams that are ready would encode theirs before the first evicted
-    /// connection has freed any.
+    /// Waits before a stream encodes its next chunk. Otherwise all streams that are ready would encode theirs
+    /// before the first evicted connection has freed any.
     fn poll_evictions(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.pause.is_none() && self.budget.is_evicting() && self.body.size_hint().exact().is_none() {
             self.pause = Some(Box::pin(await_evictions(self.budget.clone())));

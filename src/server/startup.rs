@@ -29,8 +29,8 @@ const HINT: &str = "start the other nodes, and check their seeds and peer ports;
 type Waiting = watch::Receiver<String>;
 
 impl Server {
-    /// Answers health checks and serves the console, but refuses everything else, until the node has started. Refusals quote
-    /// `waiting`, unless it is empty.
+    /// Answers health checks and serves the console, but refuses everything else, until the node has started.
+    /// Refusals quote `waiting`, unless it is empty.
     pub async fn until_started<T>(&self, waiting: Waiting, started: impl Future<Output = T>) -> T {
         let shutdown = CancellationToken::new();
         let started = async {

@@ -1,4 +1,5 @@
-//! What an apply means for the stored rows of a map: backfills of added features, and conversions between the two kinds of map.
+//! What an apply means for the stored rows of a map: backfills of added features, and conversions between the
+//! two kinds of map.
 
 use super::{access::Caller, service::Service, size, trial};
 use embergrid_api::resource::{Spec, map::MapSpec};
@@ -12,8 +13,8 @@ impl Service {
         set.backfills = maps.map(|map| (map.name.clone(), 0)).collect();
     }
 
-    /// Refuses to turn a state map that has rows into an event map, or the reverse, without `force`. Its writers rely on one of
-    /// the two contracts.
+    /// Refuses to turn a state map that has rows into an event map, or the reverse, without `force`. Its
+    /// writers rely on one of the two contracts.
     pub(super) async fn check_conversions(
         &self,
         set: &ChangeSet,
@@ -46,7 +47,8 @@ impl Service {
         Ok(())
     }
 
-    /// Tries the set's rolling features on stored rows, and counts the rows for its backfills. `after` is the catalog with the set.
+    /// Tries the set's rolling features on stored rows, and counts the rows for its backfills. `after` is the
+    /// catalog with the set.
     pub(super) async fn prepare_backfills(
         &self,
         caller: &Caller,

@@ -1,4 +1,5 @@
-//! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result is at its index.
+//! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result
+//! is at its index.
 
 use std::{collections::VecDeque, mem, sync::Arc};
 
@@ -47,7 +48,8 @@ pub struct Batch {
     operations: Vec<BulkOperation>,
     /// The others, and those whose rows were not found.
     refused: VecDeque<Refused>,
-    /// Operations may be far longer than their request: null columns take space, and each has a copy of an update.
+    /// Operations may be far longer than their request: null columns take space, and each has a copy of an
+    /// update.
     memory: Reservation,
     result_memory: ResultMemory,
     /// The number of operations whose results were taken.
@@ -78,7 +80,8 @@ pub enum ElementResult<'a> {
 }
 
 impl Service {
-    /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of puts or patches has a plan.
+    /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of
+    /// puts or patches has a plan.
     pub fn batch(
         &self,
         caller: &Caller,
@@ -102,8 +105,8 @@ impl Service {
         BatchBuilder { batch, operations }
     }
 
-    /// Refuses a batch of calls to an unknown processor, unless it may be a repeat: that gets its first answers, even if the
-    /// processor is gone.
+    /// Refuses a batch of calls to an unknown processor, unless it may be a repeat: that gets its first
+    /// answers, even if the processor is gone.
     pub fn check_processor(&self, processor: &str, idempotency_key: Option<IdempotencyKey>) -> Result<()> {
         if idempotency_key.is_none() {
             self.grid.catalog().processors().select(processor)?;
@@ -116,7 +119,8 @@ impl BatchBuilder {
     /// Adds all elements, and executes none.
     ///
     /// # Errors
-    /// If an element refuses the batch, too many are malformed, or they exceed the node's memory for requests.
+    /// If an element refuses the batch, too many are malformed, or they exceed the node's memory for
+    /// requests.
     pub fn collect(self, elements: impl Iterator<Item = Element>) -> Result<Batch> {
         let BatchBuilder { mut batch, mut operations } = self;
         for (index, element) in elements.enumerate() {
@@ -174,8 +178,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Whether each key without an affinity matches a row exactly. It reads before anything is written, so that the updates of a
-    /// row keep their order.
+    /// Whether each key without an affinity matches a row exactly. It reads before anything is written, so
+    /// that the updates of a row keep their order.
     async fn are_keys_complete(&mut self) -> Result<bool> {
         for operations in self.operations.chunks(PROBED_KEYS) {
             let incomplete = operations.iter().filter(|operation| operation.key.affinity().is_none());
@@ -210,7 +214,8 @@ impl Batch {
                 Err(error) => {
                     let is_absent = found.find(&operation.key) == Found::Absent;
                     if is_absent && may_be_complete {
-                        // Its partition gives the same answer, and records it for a repeat with an idempotency key.
+                        // Its partition gives the same answer, and records it for a repeat with an
+                        // idempotency key.
                         self.operations.push(operation);
                         continue;
                     }
@@ -224,10 +229,12 @@ impl Batch {
         self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
     }
 
-    /// The result of the next element; none after the last. Elements are executed a window at a time; events all at once.
+    /// The result of the next element; none after the last. Elements are executed a window at a time; events
+    /// all at once.
     ///
-    /// Once the response is full, `reached_limit` names its limit. Then only writes that have already been executed get their
-    /// results, and the other elements fail as `overloaded`. So they do if the node lacks the memory for their results.
+    /// Once the response is full, `reached_limit` names its limit. Then only writes that have already been
+    /// executed get their results, and the other elements fail as `overloaded`. So they do if the node lacks
+    /// the memory for their results.
     pub async fn next(&mut self, reached_limit: Option<&str>) -> Option<ElementResult<'_>> {
         let position = self.returned;
         self.returned += 1;
@@ -277,7 +284,8 @@ impl Batch {
         self.load.report(&self.map.map.name, found)
     }
 
-    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
+    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile
+    /// is not missed.
     async fn may_have_windows(&mut self) -> Result<bool> {
         let Batch { bulk, map, load, .. } = self;
         Ok(match load.past_events_check().filter(|_| bulk.caller.may(Action::Read(&map.map.name))) {

@@ -11,7 +11,8 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-/// The longest text of a [`Short`] value, in bytes: enough for an expression in which every character is escaped.
+/// The longest text of a [`Short`] value, in bytes: enough for an expression in which every character is
+/// escaped.
 pub const SHORT_BYTES: usize = 128 << 10;
 
 /// A value whose text is short enough to be deserialized without further bounds.

@@ -1,7 +1,8 @@
 //! Adaptive busy polling: after a reply, the thread polls its sockets for a moment instead of going to sleep.
 //!
-//! For a near client that waits for each reply, waking the thread is a large part of the round trip. Polling costs CPU
-//! time, so a session polls only while its frames do arrive within the limit. Other tasks of the thread run meanwhile.
+//! For a near client that waits for each reply, waking the thread is a large part of the round trip. Polling
+//! costs CPU time, so a session polls only while its frames do arrive within the limit. Other tasks of the
+//! thread run meanwhile.
 
 use tokio::task::{JoinHandle, yield_now};
 
@@ -64,8 +65,8 @@ async fn stay_awake(clock: Clock, until_us: u64) {
     }
 }
 
-/// Predicts whether the next wait is short, with exponential backoff after polling in vain. The backoff matters where client
-/// and node share a core: there, polling itself makes the wait long.
+/// Predicts whether the next wait is short, with exponential backoff after polling in vain. The backoff
+/// matters where client and node share a core: there, polling itself makes the wait long.
 #[derive(Debug)]
 struct WaitPredictor {
     /// Short waits in a row.

@@ -1,4 +1,5 @@
-//! Forgetting entities: their window states are dropped at the primaries, through the partitions' logs. Rows stay.
+//! Forgetting entities: their window states are dropped at the primaries, through the partitions' logs. Rows
+//! stay.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,8 @@ struct Forget {
     entities: Entities,
 }
 
-/// The ids of the window states of one kind of entity, such as merchants: the map's own, and those of its sections.
+/// The ids of the window states of one kind of entity, such as merchants: the map's own, and those of its
+/// sections.
 type WindowStateIds = Vec<MapId>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,8 +49,8 @@ enum Entities {
 }
 
 impl Service {
-    /// Drops the window states of the entity `value`, in the rolling features and in all sections whose `entity` is `name`. The
-    /// default name is that of the affinity column. Returns 1 if it had any, else 0.
+    /// Drops the window states of the entity `value`, in the rolling features and in all sections whose
+    /// `entity` is `name`. The default name is that of the affinity column. Returns 1 if it had any, else 0.
     pub async fn forget_entity(
         &self,
         caller: &Caller,
@@ -93,7 +95,8 @@ pub(crate) fn parse_entity_key(map: &MapView, name: &str, value: &str) -> Result
     Ok(Key::new(KeyRef::Bytes(&parse_entity(name, map.entity_type(name), value)?), None)?)
 }
 
-/// The name of a map's own entity, and its window states by the name of their entity. Retired sections count: they may still have some.
+/// The name of a map's own entity, and its window states by the name of their entity. Retired sections count:
+/// they may still have some.
 pub(crate) fn window_states_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, WindowStateIds>)> {
     let map = &view.map;
     let schema = map.schema().filter(|_| map.rolling.is_some());
@@ -158,8 +161,8 @@ impl Forget {
         }
     }
 
-    /// Forgets the entities that have a window state under `scanned`, and are idle under all `ids`. The scans of the other ids no
-    /// longer find them, so each is counted once.
+    /// Forgets the entities that have a window state under `scanned`, and are idle under all `ids`. The scans
+    /// of the other ids no longer find them, so each is counted once.
     async fn idle_in(
         &self,
         grid: &Grid,

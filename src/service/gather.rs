@@ -52,8 +52,8 @@ impl<R: PartitionRequest> Call for NodeRequest<R> {
     type Answer = Parts<R::Part>;
 }
 
-/// Asks the primary of each partition and gives its part to `take`, once and as it arrives. Partitions answer at different
-/// moments.
+/// Asks the primary of each partition and gives its part to `take`, once and as it arrives. Partitions answer
+/// at different moments.
 pub async fn gather<R: PartitionRequest>(
     grid: &Grid,
     request: &R,

@@ -1,4 +1,5 @@
-//! Drives guarded rollouts: the control leader sums the counts of all nodes, and proposes the verdict (protocol rule 81).
+//! Drives guarded rollouts: the control leader sums the counts of all nodes, and proposes the verdict
+//! (protocol rule 81).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -42,7 +43,8 @@ pub(super) fn serve(grid: &Grid, net: &Net) {
     });
 }
 
-/// Judges the guarded rollouts while this node is the control leader. It keeps no state, so the next leader just goes on.
+/// Judges the guarded rollouts while this node is the control leader. It keeps no state, so the next leader
+/// just goes on.
 pub(super) async fn run(grid: Grid, audit: Audit) {
     let mut changes = grid.follow();
     loop {

@@ -1,7 +1,8 @@
-//! Idempotency keys (protocol rule 85): the headers of a request, and the request id that each of its writes gets from them.
+//! Idempotency keys (protocol rule 85): the headers of a request, and the request id that each of its writes
+//! gets from them.
 //!
-//! Partitions deduplicate by session and number. A key alone is a session for each row, with one request. A numbered key is a
-//! session for all rows, whose client counts its writes and acknowledges their answers.
+//! Partitions deduplicate by session and number. A key alone is a session for each row, with one request. A
+//! numbered key is a session for all rows, whose client counts its writes and acknowledges their answers.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
@@ -96,8 +97,8 @@ impl IdempotencyKey {
 
     /// Identifies one write of the request; none for a read.
     ///
-    /// A numbered key identifies the write by its `index` in the request. Any other key does so by its row and its `occurrence`:
-    /// the number of earlier writes of the request to the row with the given whole key.
+    /// A numbered key identifies the write by its `index` in the request. Any other key does so by its row
+    /// and its `occurrence`: the number of earlier writes of the request to the row with the given whole key.
     pub(crate) fn identify(
         &self,
         map: &MapView,
@@ -118,7 +119,8 @@ impl IdempotencyKey {
         };
         let session =
             SessionId::of_key(scope.0.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)));
-        // It covers the whole scope, so two scopes with the same session refuse each other instead of sharing an answer.
+        // It covers the whole scope, so two scopes with the same session refuse each other instead of sharing
+        // an answer.
         let fingerprint =
             Fingerprinter(Xxh3::new()).bytes(scope.0).bytes(row).verb(map, verb).finish(self.user);
         Some(KeyedWrite { id: RequestId { session, number }, acknowledged_below, fingerprint })
@@ -157,7 +159,8 @@ fn completed_key(map: &MapView, key: &Key, verb: &Verb) -> Option<Key> {
     row::with_affinity(key.clone(), RowRef::new(schema, &put.value).ok()?).ok()
 }
 
-/// Computes a fingerprint. It does not use `std::hash`, whose encoding may differ between the builds of two nodes.
+/// Computes a fingerprint. It does not use `std::hash`, whose encoding may differ between the builds of two
+/// nodes.
 struct Fingerprinter(Xxh3);
 
 impl Fingerprinter {

@@ -22,8 +22,8 @@ impl PartitionRequest for TallyOf {
     }
 }
 
-/// Adds the positions in the unfinished partitions. None for any other job, and if a partition does not answer: the job must
-/// still be shown and cancelled then.
+/// Adds the positions in the unfinished partitions. None for any other job, and if a partition does not
+/// answer: the job must still be shown and cancelled then.
 pub(super) async fn of_paused_update(grid: &Grid, job: &Job) -> Option<JobTally> {
     let mut tally = (job.is_update() && job.state == JobState::Paused).then_some(job.tally)?;
     let unfinished: Vec<_> = grid.partitions().filter(|partition| !job.is_finished(*partition)).collect();

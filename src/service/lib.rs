@@ -1,8 +1,8 @@
 //! The service layer: everything that a client can ask of a node, independent of any protocol.
 //!
-//! [`Service::start`] builds it over a [`Grid`](embergrid_node::runtime::Grid). An adapter (gRPC, HTTP, a connector) obtains a
-//! [`Caller`] from [`Service::authenticate`] and passes it to each method. The methods check the caller's grants, and write
-//! administrative calls and refusals to the audit log.
+//! [`Service::start`] builds it over a [`Grid`](embergrid_node::runtime::Grid). An adapter (gRPC, HTTP, a
+//! connector) obtains a [`Caller`] from [`Service::authenticate`] and passes it to each method. The methods
+//! check the caller's grants, and write administrative calls and refusals to the audit log.
 //!
 //! | subject | entry points |
 //! |---|---|
@@ -14,11 +14,13 @@
 //! | sources and sinks | [`connectors`] |
 //! | rows in messages and files | [`rows`], [`sql_messages`], [`row_json`], [`row_files`] |
 //!
-//! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
+//! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one
+//! hop.
 //!
 //! # Errors
-//! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with `unauthenticated` if its
-//! token has been revoked. An adapter passes each error through [`Service::disclose`].
+//! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with
+//! `unauthenticated` if its token has been revoked. An adapter passes each error through
+//! [`Service::disclose`].
 
 // The futures of the pipeline nest deeper than the default limit.
 #![recursion_limit = "256"]

@@ -9,7 +9,8 @@ use embergrid_base::types::{MapId, NodeId, Result};
 use embergrid_net::{Call, Net, telemetry::MapUsage};
 use embergrid_node::runtime::Grid;
 
-/// Timeout for another node. A status leaves out what is missing then: it is needed most while something is wrong.
+/// Timeout for another node. A status leaves out what is missing then: it is needed most while something is
+/// wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks for the usage of the partitions that a node leads, by map.

@@ -1,8 +1,9 @@
 //! The order in which a session executes the operations of a frame.
 //!
-//! A frame of many operations takes several [turns](crate::turn). Cut in the client's order, each would bring an operation or two
-//! to most partitions, which would then be loaded into the cache, and send a frame to their backups, again in every turn. So such
-//! a frame is sorted by partition. The writes to one partition, and so to one key or entity, keep their order.
+//! A frame of many operations takes several [turns](crate::turn). Cut in the client's order, each would bring
+//! an operation or two to most partitions, which would then be loaded into the cache, and send a frame to
+//! their backups, again in every turn. So such a frame is sorted by partition. The writes to one partition,
+//! and so to one key or entity, keep their order.
 
 use std::cmp::Reverse;
 
@@ -10,7 +11,8 @@ use embergrid_base::{topology::partition_of_packed, types::MapId};
 use embergrid_client::wire::{Element, Elements, OpRef};
 use embergrid_core::partition::{MapView, View};
 
-/// The number of operations that are sorted at a time. It bounds that work, and how many others can overtake an operation.
+/// The number of operations that are sorted at a time. It bounds that work, and how many others can overtake
+/// an operation.
 const SORT_WINDOW: usize = 1_024;
 
 /// The operations of a frame that have yet to be executed.
@@ -29,8 +31,8 @@ pub(super) struct OperationQueue {
 #[derive(Debug)]
 pub(super) struct PartitionOrder {
     partition_count: u16,
-    /// The maps with context. Their writes read what earlier ones have left in other partitions, and are too late for that if newer
-    /// events overtake them, so a window with one of these is not sorted.
+    /// The maps with context. Their writes read what earlier ones have left in other partitions, and are too
+    /// late for that if newer events overtake them, so a window with one of these is not sorted.
     unsorted_maps: Vec<MapId>,
 }
 
@@ -42,14 +44,15 @@ impl PartitionOrder {
         PartitionOrder { partition_count, unsorted_maps }
     }
 
-    /// The partition of an operation; `None` if it must keep its place among all others, or its key cannot be read.
+    /// The partition of an operation; `None` if it must keep its place among all others, or its key cannot be
+    /// read.
     fn partition_of(&self, element: Element<'_>) -> Option<u16> {
         let (map, key) = OpRef::read_target(element).ok()?;
         (!self.unsorted_maps.contains(&MapId(map))).then(|| partition_of_packed(key, self.partition_count).0)
     }
 
-    /// Fills an empty window, and sorts it. The order of partitions starts at that of the first operation, so that the same keys
-    /// are not always the last to be executed, and the first to miss their deadlines.
+    /// Fills an empty window, and sorts it. The order of partitions starts at that of the first operation, so
+    /// that the same keys are not always the last to be executed, and the first to miss their deadlines.
     fn fill_window(&self, window: &mut Vec<Reverse<(u16, usize)>>, elements: &mut Elements) {
         let mut first = None;
         let mut is_sortable = true;

@@ -9,7 +9,8 @@ use embergrid_core::expr;
 /// Binds the parameters of a protobuf request.
 ///
 /// # Errors
-/// `invalid` if they are malformed, a placeholder has none, or the result exceeds the limits of an expression.
+/// `invalid` if they are malformed, a placeholder has none, or the result exceeds the limits of an
+/// expression.
 pub fn bind_encoded(text: &str, parameters: Vec<v1::Parameter>) -> Result<String> {
     Ok(expr::bind(text, &decode_parameters(parameters)?)?.into_owned())
 }

@@ -1,4 +1,5 @@
-//! Recent rates of the whole cluster. Each node keeps its own traffic by the second, and the node that is asked adds them up.
+//! Recent rates of the whole cluster. Each node keeps its own traffic by the second, and the node that is
+//! asked adds them up.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

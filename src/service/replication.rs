@@ -10,7 +10,8 @@ use embergrid_core::partition::Account;
 use embergrid_net::Net;
 use embergrid_node::runtime::{Grid, Primaries};
 
-/// Timeout for the primaries. A status leaves out what is missing then: it is needed most while something is wrong.
+/// Timeout for the primaries. A status leaves out what is missing then: it is needed most while something is
+/// wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks for the progress of the replicas.

@@ -1,4 +1,5 @@
-//! Garbage collection of revision logs: the control leader scans a map, and drops the surplus revisions that no row names.
+//! Garbage collection of revision logs: the control leader scans a map, and drops the surplus revisions that
+//! no row names.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -29,8 +30,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The interval between the sweeps of a full log, which takes no new revision.
 const FULL_LOG_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Sweeps a map whenever it has a new surplus revision, while this node is the control leader. Only a new revision makes a log grow,
-/// so a sweep that fails can wait for the next one, unless the log is full.
+/// Sweeps a map whenever it has a new surplus revision, while this node is the control leader. Only a new
+/// revision makes a log grow, so a sweep that fails can wait for the next one, unless the log is full.
 pub(super) async fn run(grid: Grid) {
     let mut changes = grid.follow();
     let mut swept = BTreeSet::new();
@@ -65,7 +66,8 @@ pub(super) async fn run(grid: Grid) {
 }
 
 async fn sweep(grid: &Grid, map: MapId, mut unnamed: Vec<SurplusRevision>) -> Result<()> {
-    // Each primary adopts this node's version before it answers, so no later write is served by one of these revisions.
+    // Each primary adopts this node's version before it answers, so no later write is served by one of these
+    // revisions.
     grid.adopt(grid.catalog().version).await?;
     let mut request = FindRefs { map, columns: BTreeSet::new() };
     for one in unnamed.iter().flat_map(|revision| &revision.refs) {

@@ -1,7 +1,8 @@
 //! The JSON form of rows, scores and lineage, shared by HTTP and the command line.
 //!
-//! Each type borrows from its source and is serialized straight from the packed row. The source is a [`Record`] on a node
-//! (`of_record`), or a [`Row`] that the SDK has received (`of_row`). The doc comments of the types are in the OpenAPI description.
+//! Each type borrows from its source and is serialized straight from the packed row. The source is a
+//! [`Record`] on a node (`of_record`), or a [`Row`] that the SDK has received (`of_row`). The doc comments of
+//! the types are in the OpenAPI description.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -79,7 +80,8 @@ pub struct Stored<'a> {
     lineage: Vec<Lineage<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
-    /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    /// It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     ignored: &'a [String],
 }
@@ -185,13 +187,16 @@ pub struct Written<'a> {
     /// Present if the event was stored already. It keeps its features, scores and decisions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overwrote: bool,
-    /// The columns that a row of history has corrected after a window counted them. It needs the grant `read`.
+    /// The columns that a row of history has corrected after a window counted them. It needs the grant
+    /// `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     uncounted: &'a [String],
-    /// The columns that keep their stored values, because the row's labels outdate or contradict the write. It needs the grant `read`.
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    /// It needs the grant `read`.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     ignored: &'a [String],
-    /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep, or was purged.
+    /// Present if this repeat with an idempotency key lacks the previous row, which was too long to keep, or
+    /// was purged.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     old_omitted: bool,
     /// Present if a section of the row's context could not be read; `__context` names it.

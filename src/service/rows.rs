@@ -47,7 +47,8 @@ pub fn wire_key(key: &Key) -> v1::Key {
     v1::Key { payload: Some(payload), affinity: key.affinity().map(Bytes::copy_from_slice) }
 }
 
-/// The value to store: as the client has packed it, or packed here by the map's schema for a put of this mode.
+/// The value to store: as the client has packed it, or packed here by the map's schema for a put of this
+/// mode.
 pub fn value(map: &MapView, wire: Option<v1::Row>, mode: v1::PutMode) -> Result<Bytes> {
     match wire.and_then(|row| row.form) {
         Some(Form::Packed(packed)) => Ok(packed),
@@ -134,7 +135,8 @@ fn columns(row: RowRef<'_>) -> v1::Columns {
     }
 }
 
-/// Encodes the answer to a read of features: the context windows of `entity_name`, or else the rolling features.
+/// Encodes the answer to a read of features: the context windows of `entity_name`, or else the rolling
+/// features.
 pub fn features(map: &MapView, entity_name: Option<&str>, record: &Record) -> Result<v1::Columns> {
     let features = feature_values(map, entity_name, record)?;
     Ok(v1::Columns { values: features.map(|(name, value)| (name.to_owned(), wire_value(value))).collect() })

@@ -1,7 +1,8 @@
 //! A sample of the rows that were written last, taken at their primaries.
 //!
-//! It is a bottom-k sample (Cohen and Kaplan, 2007): each write has a hash as its rank, each node sends the rows of its lowest
-//! ranks, and the node that was asked keeps the lowest of those. So no node sends more rows than were asked for.
+//! It is a bottom-k sample (Cohen and Kaplan, 2007): each write has a hash as its rank, each node sends the
+//! rows of its lowest ranks, and the node that was asked keeps the lowest of those. So no node sends more
+//! rows than were asked for.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -28,7 +29,8 @@ const MAX_BYTES: usize = 2 << 20;
 /// The steps of conditions after which a node stops, of about a nanosecond each.
 const MAX_STEPS: u64 = 100_000_000;
 
-/// Admission: a process takes two samples at a time, which bounds their memory and their share of the workers.
+/// Admission: a process takes two samples at a time, which bounds their memory and their share of the
+/// workers.
 static TURNS: Semaphore = Semaphore::const_new(2);
 /// The samples that a process gathers at a time. Each holds the rows of all nodes.
 static GATHERS: Semaphore = Semaphore::const_new(8);
@@ -51,7 +53,8 @@ pub struct Sample {
     pub rows: Vec<SampledRow>,
     /// The number of writes that they were drawn from, whatever the condition.
     pub writes: u64,
-    /// The time from which every write had the same chance. It is after the start of the window if a partition was too busy.
+    /// The time from which every write had the same chance. It is after the start of the window if a
+    /// partition was too busy.
     pub since: Timestamp,
     /// The reasons why rows may be missing, one sentence each.
     pub warnings: Vec<String>,
@@ -99,8 +102,8 @@ impl Call for TakeSample {
 }
 
 impl Service {
-    /// Samples the rows whose last write lies in the window, and is among the newest of its partition. Read them by the
-    /// [latest](Service::latest) schema.
+    /// Samples the rows whose last write lies in the window, and is among the newest of its partition. Read
+    /// them by the [latest](Service::latest) schema.
     ///
     /// # Errors
     /// `invalid` for an option out of range, or a condition that does not compile.
@@ -224,7 +227,8 @@ fn rank(record: &Record) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(record.key(), record.row_version().0)
 }
 
-/// The row of a write, unless it has been removed or written again. The read does not count for `max_idle` or for eviction.
+/// The row of a write, unless it has been removed or written again. The read does not count for `max_idle` or
+/// for eviction.
 fn current_row(grid: &Grid, map: MapId, partition: PartitionId, written: &Record) -> Option<Record> {
     let found = grid.query_table(map, partition, |table| table.find(written.key())).ok()??;
     (found.row_version() == written.row_version()).then_some(found)

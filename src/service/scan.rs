@@ -4,8 +4,8 @@ use embergrid_base::types::{JoinId, MapId, PartitionId, Result};
 use embergrid_core::store::{Cursor, Record};
 use embergrid_node::runtime::{Grid, Primaries};
 
-/// A scan in no order. Each replica cuts its rows into shards in its own way, so work that must continue at another one takes a
-/// [`ScanCursor`](embergrid_core::query::ScanCursor) instead.
+/// A scan in no order. Each replica cuts its rows into shards in its own way, so work that must continue at
+/// another one takes a [`ScanCursor`](embergrid_core::query::ScanCursor) instead.
 #[derive(Debug)]
 pub(super) struct PartitionScan {
     map: MapId,

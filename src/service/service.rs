@@ -58,7 +58,8 @@ impl Service {
         self.grid.budget().reservation(Owner::Requests, caller.tenant()).with_allowance(FREE_BYTES)
     }
 
-    /// Refuses a read before its answer of about `bytes` is encoded, if unsent answers have filled their share.
+    /// Refuses a read before its answer of about `bytes` is encoded, if unsent answers have filled their
+    /// share.
     pub(crate) fn check_answer(&self, caller: &Caller, bytes: usize) -> Result<()> {
         if bytes <= FREE_BYTES {
             Ok(())
@@ -73,8 +74,8 @@ impl Service {
         self.grid.catalog().disclose(error, caller.user().map(|user| &**user))
     }
 
-    /// The map of this name, as the partitions have it. It checks no grant: call [`Caller::check`] first if the
-    /// caller must not learn whether the map exists.
+    /// The map of this name, as the partitions have it. It checks no grant: call [`Caller::check`] first if
+    /// the caller must not learn whether the map exists.
     ///
     /// # Errors
     /// `not_found` if there is none. It also fails while the map is being created, and during a restore.
@@ -93,7 +94,8 @@ impl Service {
         expected.map_or(Ok(()), |expected| expected.check(present, &map.map.name))
     }
 
-    /// The map as it is now: rows that were written since `map` was looked up may have a later schema, or other bindings.
+    /// The map as it is now: rows that were written since `map` was looked up may have a later schema, or
+    /// other bindings.
     pub fn latest(&self, map: &Arc<MapView>) -> Arc<MapView> {
         self.grid.newest_view().maps.get(&map.map.id).unwrap_or(map).clone()
     }
@@ -173,7 +175,8 @@ impl Service {
         if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
     }
 
-    /// The features of an entity at a time, or now, as a row: the context windows of `entity_name`, or else the rolling features.
+    /// The features of an entity at a time, or now, as a row: the context windows of `entity_name`, or else
+    /// the rolling features.
     pub async fn features(
         &self,
         caller: &Caller,

@@ -1,9 +1,9 @@
 //! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames.
 //!
-//! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations, and [`Statements`] the
-//! short statements. Everything but those runs in the task that writes the replies, which is polled only while the connection can accept
-//! another reply. This gives backpressure: if a client does not read its replies, no more frames are read
-//! from it.
+//! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations, and
+//! [`Statements`] the short statements. Everything but those runs in the task that writes the replies, which
+//! is polled only while the connection can accept another reply. This gives backpressure: if a client does
+//! not read its replies, no more frames are read from it.
 
 use std::{
     future::Future,
@@ -290,7 +290,8 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    /// The congested queue for which this session's writes may have to wait, and the length by which they are judged.
+    /// The congested queue for which this session's writes may have to wait, and the length by which they are
+    /// judged.
     fn congested(&self) -> Option<(Queue, usize)> {
         let len = match self.pipeline.under_way() {
             many if many >= BULK_IN_FLIGHT => many,

@@ -25,14 +25,15 @@ pub struct Options {
     pub limits: Limits,
     /// The audit log. Without one, nothing is recorded.
     pub audit_file: Option<PathBuf>,
-    /// Whether the node presents a certificate that the cluster's CA has not signed. [`Service::authorities`] then fails.
+    /// Whether the node presents a certificate that the cluster's CA has not signed. [`Service::authorities`]
+    /// then fails.
     pub has_operators_certificate: bool,
     /// The node's connectors. Without them, an apply does not check connectors against their systems.
     pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
-/// The background tasks of a [`Service`], which track users and rates, guard rollouts, sweep revision logs and write the audit log.
-/// Dropping this aborts them.
+/// The background tasks of a [`Service`], which track users and rates, guard rollouts, sweep revision logs
+/// and write the audit log. Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -40,8 +41,8 @@ pub struct Background {
 }
 
 impl Service {
-    /// Starts the service of a node, which from then on answers the requests that other nodes forward. Call it once per node,
-    /// within a tokio runtime.
+    /// Starts the service of a node, which from then on answers the requests that other nodes forward. Call
+    /// it once per node, within a tokio runtime.
     ///
     /// # Errors
     /// `invalid` if the audit log cannot be opened.

@@ -1,7 +1,8 @@
 //! The short statements of a session.
 //!
-//! A session answers a statement with its whole result, or declines it: the client then opens a stream for it. Each statement is a
-//! task, so that it neither holds up the session's operations nor waits for a client that does not read.
+//! A session answers a statement with its whole result, or declines it: the client then opens a stream for
+//! it. Each statement is a task, so that it neither holds up the session's operations nor waits for a client
+//! that does not read.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -28,7 +29,8 @@ use embergrid_client::wire::{
 };
 use embergrid_node::budget::Reservation;
 
-/// The time after which a statement is declined. A client cannot cancel one statement of a session, but it can drop a stream.
+/// The time after which a statement is declined. A client cannot cancel one statement of a session, but it
+/// can drop a stream.
 const MAX_TIME: Duration = Duration::from_millis(500);
 /// The longest result. The replies of operations queue behind it.
 const MAX_RESULT_BYTES: usize = ANSWER_BYTES;
@@ -74,7 +76,8 @@ impl Statements {
         !self.has_queued() && self.tasks.is_empty()
     }
 
-    /// Collects replies, and starts queued statements for about the work of one turn. It stops early if `replies` is full.
+    /// Collects replies, and starts queued statements for about the work of one turn. It stops early if
+    /// `replies` is full.
     pub(super) fn advance(
         &mut self,
         cx: &mut Context<'_>,

@@ -35,12 +35,13 @@ pub struct Subscribe<'a> {
 }
 
 impl Service {
-    /// Streams the notices of a subscription, each converted by `encode`. That function gets the map as it is at that moment,
-    /// and the subscription, which has the resume token. The stream covers every write that is made after this has returned.
+    /// Streams the notices of a subscription, each converted by `encode`. That function gets the map as it is
+    /// at that moment, and the subscription, which has the resume token. The stream covers every write that
+    /// is made after this has returned.
     ///
     /// # Errors
-    /// Fails if the condition does not compile, the token does not fit, or the node is cut off. The stream ends with an error if the caller's access
-    /// token is revoked, or the node is cut off or shuts down.
+    /// Fails if the condition does not compile, the token does not fit, or the node is cut off. The stream
+    /// ends with an error if the caller's access token is revoked, or the node is cut off or shuts down.
     pub async fn subscribe<T: Send + 'static>(
         &self,
         caller: &Caller,
@@ -122,8 +123,9 @@ impl Feed {
     }
 }
 
-/// The memory of a subscription on all nodes. It spreads evenly over them, so each stays within its share if each reserves the whole
-/// for its own subscribers. A node that refused another's subscriber could only make it wait.
+/// The memory of a subscription on all nodes. It spreads evenly over them, so each stays within its share if
+/// each reserves the whole for its own subscribers. A node that refused another's subscriber could only make
+/// it wait.
 fn footprint(Service { grid, .. }: &Service, condition: Option<&str>) -> usize {
     let on_each_node = NODE_BYTES + condition.map_or(0, compiled_bytes);
     grid.catalog().members().count() * on_each_node + usize::from(grid.partition_count()) * PARTITION_BYTES

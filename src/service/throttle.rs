@@ -1,5 +1,5 @@
-//! Throttling of bulk writes at a congested node (protocol rule 12). They then queue in their own connections, where the deadlines
-//! of bindings do not run, and not in front of the writes of other clients.
+//! Throttling of bulk writes at a congested node (protocol rule 12). They then queue in their own
+//! connections, where the deadlines of bindings do not run, and not in front of the writes of other clients.
 
 use std::{
     collections::BTreeMap,
@@ -34,10 +34,12 @@ pub(super) const BULK_IN_FLIGHT: usize = 64;
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
 /// The longest wait in all, however long the line is: the deadlines of operations run meanwhile.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-/// The time for which the line waits for an admitted batch. A session whose client does not read is not polled.
+/// The time for which the line waits for an admitted batch. A session whose client does not read is not
+/// polled.
 const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 
-/// The most forwarded batches that wait. Each holds one of the 256 calls that a peer may make at a time, which Raft needs too.
+/// The most forwarded batches that wait. Each holds one of the 256 calls that a peer may make at a time,
+/// which Raft needs too.
 const MAX_FORWARDED: usize = 192;
 
 /// The admission of bulk writes to a node.
@@ -68,8 +70,8 @@ pub(super) type Permit = oneshot::Sender<()>;
 pub(super) type PendingPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
-    /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least half as long as
-    /// those before it: a fixed threshold would let a flood of slightly shorter ones pass.
+    /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least
+    /// half as long as those before it: a fixed threshold would let a flood of slightly shorter ones pass.
     pub(super) fn is_bulk(&self, len: usize) -> bool {
         if len < MIN_BULK_LEN {
             return false;
@@ -80,7 +82,8 @@ impl Throttle {
         2 * len >= sum / AVERAGED_LENS
     }
 
-    /// Waits for the turn of so many writes to a map, if they are a bulk write and a queue on their way is congested.
+    /// Waits for the turn of so many writes to a map, if they are a bulk write and a queue on their way is
+    /// congested.
     pub(super) async fn admit(
         self: &Arc<Self>,
         grid: &Grid,
@@ -95,7 +98,8 @@ impl Throttle {
         self.join(grid, queue, tenant).await.ok()
     }
 
-    /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the caller is not polled.
+    /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the
+    /// caller is not polled.
     pub(super) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> PendingPermit {
         let throttle = self.clone();
         let grid = grid.clone();
@@ -117,7 +121,8 @@ pub(super) fn passes(map: &MapView, queue: Queue) -> bool {
     queue == Queue::Workers || map.bindings.iter().any(|binding| binding.mode == Mode::Sync)
 }
 
-/// Round robin on two levels: a batch waits behind the others of its user, then behind one of each other user.
+/// Round robin on two levels: a batch waits behind the others of its user, then behind one of each other
+/// user.
 #[derive(Debug, Default)]
 struct Line {
     users: Mutex<BTreeMap<Tenant, Weak<FifoLock<()>>>>,

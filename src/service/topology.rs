@@ -11,7 +11,8 @@ use embergrid_client::wire::v1;
 use embergrid_core::catalog::{Action, Catalog};
 
 impl Service {
-    /// Streams the topology until the caller's streams have to end. A slow reader gets the latest topology, not every change.
+    /// Streams the topology until the caller's streams have to end. A slow reader gets the latest topology,
+    /// not every change.
     pub fn watch_topology(&self, caller: &Caller) -> Result<BoxStream<'static, Result<v1::Topology>>> {
         caller.check("Grid/WatchTopology", Action::Connect)?;
         let published = Published { catalog: self.grid.follow(), last: v1::Topology::default() };

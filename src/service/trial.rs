@@ -1,4 +1,5 @@
-//! The trial of features, entities and lookup keys before they are added. One that fails on a row refuses the write of that row.
+//! The trial of features, entities and lookup keys before they are added. One that fails on a row refuses the
+//! write of that row.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -54,7 +55,8 @@ struct Probe {
     enricher: Option<Enricher>,
 }
 
-/// Refuses a definition whose window states may grow too long, or that adds features or sections which fail on the map's rows.
+/// Refuses a definition whose window states may grow too long, or that adds features or sections which fail
+/// on the map's rows.
 pub(super) async fn check(
     grid: &Grid,
     caller: &Caller,

@@ -1,5 +1,5 @@
-//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one turn), then yields to the
-//! other tasks of its thread.
+//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one turn), then
+//! yields to the other tasks of its thread.
 
 use std::{
     pin::Pin,
@@ -32,8 +32,9 @@ impl Pause {
     }
 }
 
-/// The turns of a session. It executes its operations in batches, whose time is known only afterwards, so each batch is sized
-/// by the speed of the one before. Work is counted in bytes of parsed update text, or their equivalent.
+/// The turns of a session. It executes its operations in batches, whose time is known only afterwards, so
+/// each batch is sized by the speed of the one before. Work is counted in bytes of parsed update text, or
+/// their equivalent.
 #[derive(Debug)]
 pub(super) struct SessionTurns {
     batch_work: u64,
@@ -100,7 +101,8 @@ impl Turns {
         turns
     }
 
-    /// Records work done. If that exhausts the turn, waits for the next one; the scan may be dropped while it waits.
+    /// Records work done. If that exhausts the turn, waits for the next one; the scan may be dropped while it
+    /// waits.
     pub(super) async fn spend(&mut self, steps: u64) {
         self.steps.spend(steps);
         if self.steps.is_exhausted() {

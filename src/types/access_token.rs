@@ -5,10 +5,12 @@ use std::{fmt, str::FromStr, sync::Arc};
 use super::{Digest, Error, from_hex};
 
 const BYTES: usize = 32;
-/// The lengths of a JSON Web Token, in bytes. The longest fits into the 16 KiB of headers that HTTP/2 servers commonly accept.
+/// The lengths of a JSON Web Token, in bytes. The longest fits into the 16 KiB of headers that HTTP/2 servers
+/// commonly accept.
 const JWT_BYTES: std::ops::RangeInclusive<usize> = 32..=12 << 10;
 
-/// The secret that identifies a user: one that the cluster has issued, or a JSON Web Token of an OpenID Connect provider.
+/// The secret that identifies a user: one that the cluster has issued, or a JSON Web Token of an OpenID
+/// Connect provider.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessToken(Form);
 
@@ -26,7 +28,8 @@ impl AccessToken {
         AccessToken(Form::Local(random))
     }
 
-    /// The digest that the cluster stores. It needs no salt and no slow hash: unlike a password, a token is random.
+    /// The digest that the cluster stores. It needs no salt and no slow hash: unlike a password, a token is
+    /// random.
     pub fn digest(&self) -> Digest {
         match &self.0 {
             Form::Local(random) => Digest::of(random),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-/// Exponential backoff with jitter: the range of the delay doubles with each failure in a row, up to a limit, and the delay is
-/// drawn from the upper half of the range, so that callers which failed together do not retry together.
+/// Exponential backoff with jitter: the range of the delay doubles with each failure in a row, up to a limit,
+/// and the delay is drawn from the upper half of the range, so that callers which failed together do not
+/// retry together.
 ///
 /// It neither waits nor draws: the caller brings 64 random bits for each delay.
 #[derive(Clone, Debug, PartialEq, Eq)]

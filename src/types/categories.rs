@@ -2,12 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The categories that the codes 0, 1, .. of a feature stand for. Rows hold the values, and models are given the codes.
+/// The categories that the codes 0, 1, .. of a feature stand for. Rows hold the values, and models are given
+/// the codes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Categories {
     /// The value of each code, in order.
     pub values: CategoryValues,
-    /// Whether a value that is none of them counts as missing, as LightGBM has it. Otherwise it is refused, as XGBoost does.
+    /// Whether a value that is none of them counts as missing, as LightGBM has it. Otherwise it is refused,
+    /// as XGBoost does.
     pub unseen_is_missing: bool,
     /// A second reading of the text of each code, where the file is ambiguous; else empty.
     pub alternatives: Vec<TruncatedText>,

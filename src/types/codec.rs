@@ -1,7 +1,8 @@
 //! The codec of all messages between nodes: serde types in bincode.
 //!
-//! The format contains no field names: a type must not use `flatten`, `untagged`, `tag` or `skip_serializing_if`. Bytes
-//! should use `serialize_bytes`, which copies them as a whole; a `Vec<u8>` is encoded byte by byte.
+//! The format contains no field names: a type must not use `flatten`, `untagged`, `tag` or
+//! `skip_serializing_if`. Bytes should use `serialize_bytes`, which copies them as a whole; a `Vec<u8>` is
+//! encoded byte by byte.
 
 use bincode::{
     BorrowDecode,
@@ -53,8 +54,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
     let Some(unused) = MAX_BYTES.checked_sub(bytes.len()) else {
         return Err(Fault(format!("a message of {} bytes is too long to decode", bytes.len())));
     };
-    // The limit is a type parameter, and `T`'s decoder is compiled once for each value. So there is one limit, for
-    // the longest message, and the part of it that this message may not use is spent in advance.
+    // The limit is a type parameter, and `T`'s decoder is compiled once for each value. So there is one
+    // limit, for the longest message, and the part of it that this message may not use is spent in advance.
     let config = standard().with_limit::<{ MAX_BYTES * EXPANSION }>();
     let mut decoder = DecoderImpl::new(SliceReader::new(bytes), config, ());
     decoder.claim_bytes_read(unused * EXPANSION).map_err(undecodable)?;

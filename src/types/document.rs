@@ -45,7 +45,8 @@ pub struct Document<'a> {
 }
 
 impl<'a> Document<'a> {
-    /// Takes TOML, or the same as a JSON object: no TOML document begins with a brace. `origin` names the document in errors.
+    /// Takes TOML, or the same as a JSON object: no TOML document begins with a brace. `origin` names the
+    /// document in errors.
     pub fn new(origin: &'a str, text: &'a str) -> Result<Self> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         if text.len() > MAX_DOCUMENT_BYTES || !text.trim_start().starts_with('{') {

@@ -74,7 +74,8 @@ pub struct Error {
     pub message: Cow<'static, str>,
     /// Advice on how to resolve it.
     pub hint: Option<Box<str>>,
-    /// The facts that other code acts on. It and the hint are boxed, because every result has the size of an error.
+    /// The facts that other code acts on. It and the hint are boxed, because every result has the size of an
+    /// error.
     pub detail: Option<Box<ErrorDetail>>,
 }
 
@@ -134,9 +135,11 @@ impl Error {
         matches!(self.class, Class::NotPrimary | Class::Overloaded | Class::Unavailable | Class::Deadline)
     }
 
-    /// Whether the row itself caused the failure of its write, so that a load or a job can skip it and continue.
+    /// Whether the row itself caused the failure of its write, so that a load or a job can skip it and
+    /// continue.
     ///
-    /// A model that fails on one row gives `Internal`. A missing model or grant would fail all later rows too.
+    /// A model that fails on one row gives `Internal`. A missing model or grant would fail all later rows
+    /// too.
     pub fn concerns_row(&self) -> bool {
         matches!(self.class, Class::Invalid | Class::Conflict | Class::Internal)
     }
@@ -148,8 +151,8 @@ impl Error {
 
     /// Whether the answer to a numbered request holds for every retry under the same number.
     ///
-    /// Partitions record final answers alone, and clients retry a request only after an answer that is not final. A missed
-    /// deadline is final: the request was given up.
+    /// Partitions record final answers alone, and clients retry a request only after an answer that is not
+    /// final. A missed deadline is final: the request was given up.
     pub fn is_final(&self) -> bool {
         !matches!(self.class, Class::NotPrimary | Class::Overloaded | Class::Unavailable)
     }
@@ -209,7 +212,8 @@ fn bounded(text: Cow<'static, str>) -> Cow<'static, str> {
     if text.len() <= MAX_TEXT_BYTES { text } else { cut(&text, MAX_TEXT_BYTES).into_owned().into() }
 }
 
-/// The candidate closest to `name`, for "did you mean" hints; none if all are far off, or `name` is longer than names are.
+/// The candidate closest to `name`, for "did you mean" hints; none if all are far off, or `name` is longer
+/// than names are.
 ///
 /// The time is bounded: of very many long candidates only the first ones are compared.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {

@@ -21,7 +21,8 @@ macro_rules! id {
     };
 }
 
-/// A node: random at its first start, kept in its data directory. Written with 16 hexadecimal digits everywhere.
+/// A node: random at its first start, kept in its data directory. Written with 16 hexadecimal digits
+/// everywhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
@@ -105,15 +106,18 @@ id!(
     SupervisorTerm(u64)
 );
 id!(
-    /// One SDK session, from a block granted in advance; or the [scope of an idempotency key](SessionId::of_key).
+    /// One SDK session, from a block granted in advance; or the
+    /// [scope of an idempotency key](SessionId::of_key).
     SessionId(u64)
 );
 id!(
-    /// The user and a hash of a request with an idempotency key, which tell its retries from other requests; 0 for the requests of SDK sessions.
+    /// The user and a hash of a request with an idempotency key, which tell its retries from other requests;
+    /// 0 for the requests of SDK sessions.
     Fingerprint(u64)
 );
 id!(
-    /// The user that the memory of an idempotency key is charged to: the low bits of its id, or 0 without one.
+    /// The user that the memory of an idempotency key is charged to: the low bits of its id, or 0 without
+    /// one.
     KeyUser(u16)
 );
 
@@ -121,7 +125,8 @@ impl SessionId {
     /// No block that is granted reaches this bit.
     const KEYED: u64 = 1 << 63;
 
-    /// The session that keeps the answers of an idempotency key, from a hash of the key and its scope (protocol rule 85).
+    /// The session that keeps the answers of an idempotency key, from a hash of the key and its scope
+    /// (protocol rule 85).
     pub fn of_key(hash: u64) -> SessionId {
         SessionId(hash | Self::KEYED)
     }
@@ -133,7 +138,8 @@ impl SessionId {
 }
 
 impl Fingerprint {
-    /// The fingerprint of a request with this hash. It names the user, so that every replica knows whose answer it keeps.
+    /// The fingerprint of a request with this hash. It names the user, so that every replica knows whose
+    /// answer it keeps.
     pub fn new(user: KeyUser, hash: u64) -> Self {
         Fingerprint(u64::from(user.0) << 48 | hash >> 16)
     }
@@ -208,9 +214,11 @@ impl fmt::Debug for Digest {
 impl MapId {
     /// The most maps that a cluster ever creates.
     pub const MAX_MAPS: u32 = 1 << 24;
-    /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones included.
+    /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones
+    /// included.
     pub const SECTION_NUMBERS: usize = 125;
-    /// The ids from this one on name hidden tables: window states, outboxes, marks, watermarks and the positions of jobs.
+    /// The ids from this one on name hidden tables: window states, outboxes, marks, watermarks and the
+    /// positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
     /// The table of the watermarks of all sources. No map has the id 0.
     pub const WATERMARKS: MapId = Self::HIDDEN;
@@ -234,8 +242,8 @@ impl MapId {
         self.part(Self::OUTBOX).window_states()
     }
 
-    /// The table that holds, for each partition, the number of the last event of this map that was delivered from there.
-    /// It also has the times of expired events.
+    /// The table that holds, for each partition, the number of the last event of this map that was delivered
+    /// from there. It also has the times of expired events.
     pub fn marks(self) -> MapId {
         self.part(Self::MARKS).window_states()
     }
@@ -245,7 +253,8 @@ impl MapId {
         self == self.outbox()
     }
 
-    /// Whether backups have this table. [Outboxes](MapId::outbox) and the positions of jobs mean nothing in another cluster.
+    /// Whether backups have this table. [Outboxes](MapId::outbox) and the positions of jobs mean nothing in
+    /// another cluster.
     pub fn is_backed_up(self) -> bool {
         !self.is_outbox() && self != Self::JOB_POSITIONS
     }

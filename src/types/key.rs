@@ -162,9 +162,9 @@ impl Key {
         affinity_of(&self.0)
     }
 
-    /// The hash that selects the partition: XXH3-64 of the affinity, or else of the payload. Of a text or of bytes only the
-    /// `{tag}` counts, if there is one, and an integer in decimal counts as that integer. So a value has the same hash as an
-    /// affinity and as a key of any type.
+    /// The hash that selects the partition: XXH3-64 of the affinity, or else of the payload. Of a text or of
+    /// bytes only the `{tag}` counts, if there is one, and an integer in decimal counts as that integer. So a
+    /// value has the same hash as an affinity and as a key of any type.
     pub fn placement_hash(&self) -> u64 {
         placement_hash(&self.0)
     }
@@ -223,7 +223,8 @@ fn pack_integer(number: i64) -> [u8; 8] {
     (number.cast_unsigned() ^ (1 << 63)).to_be_bytes()
 }
 
-/// The bytes between the first `{` and the next `}`, if there are any (Redis Cluster specification, hash tags).
+/// The bytes between the first `{` and the next `}`, if there are any (Redis Cluster specification, hash
+/// tags).
 fn hash_tag(text: &[u8]) -> Option<&[u8]> {
     let open = text.iter().position(|byte| *byte == b'{')?;
     let rest = text.get(open + 1..)?;

@@ -7,7 +7,8 @@ use super::Digest;
 /// The most characters of a label that become part of a name.
 const MAX_CHARS: usize = 48;
 
-/// Whether two labels name the same class. Libraries write the class 1 as `1`, `1.0` or `True`, after the type of the target.
+/// Whether two labels name the same class. Libraries write the class 1 as `1`, `1.0` or `True`, after the
+/// type of the target.
 pub fn is_same_class(a: &str, b: &str) -> bool {
     canonical_label(a) == canonical_label(b)
 }
@@ -30,8 +31,8 @@ pub fn canonical_label(label: &str) -> &str {
 const AFFIXES: [&str; 10] =
     ["is", "has", "p", "prob", "proba", "probability", "score", "margin", "risk", "model"];
 
-/// The index of the only class that a column or a model is named like, in any case and punctuation. `is_fraud` and `fraud_score`
-/// name the class `fraud`, and `not_fraud` does not.
+/// The index of the only class that a column or a model is named like, in any case and punctuation.
+/// `is_fraud` and `fraud_score` name the class `fraud`, and `not_fraud` does not.
 pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
     let delimited = |text: &str| format!("_{}_", word(text).to_lowercase());
     let name = delimited(name);
@@ -46,8 +47,9 @@ pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
     only(&|label| label == name).or_else(|| only(&is_stem))
 }
 
-/// The index of the positive one of two classes, whatever their order: the one that the score is [named like](named_class), or else
-/// the greater number, `true`, `yes`, or `x` beside `not x`. None for other texts, and for another number of classes.
+/// The index of the positive one of two classes, whatever their order: the one that the score is
+/// [named like](named_class), or else the greater number, `true`, `yes`, or `x` beside `not x`. None for
+/// other texts, and for another number of classes.
 pub fn positive_class(labels: &[impl AsRef<str>], score: Option<&str>) -> Option<usize> {
     let [first, second] = labels else { return None };
     let pair = [first, second].map(|label| label.as_ref().to_lowercase());

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use super::{Error, Result};
 
-/// Refuses a URL, which the file system would take for a relative path: `s3://bucket` for the directory `s3:/bucket`.
+/// Refuses a URL, which the file system would take for a relative path: `s3://bucket` for the directory
+/// `s3:/bucket`.
 ///
 /// # Errors
 /// `invalid` if the path begins with a scheme and `:/`: path libraries drop the second slash.

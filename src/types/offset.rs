@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The position of a record in its split. Offsets rise, and may have gaps.
 ///
-/// An offset names the place *after* its record, from which a reader goes on: the Kafka offset plus one, the byte after a line.
-/// So [`Offset::ZERO`] lies before every record.
+/// An offset names the place *after* its record, from which a reader goes on: the Kafka offset plus one, the
+/// byte after a line. So [`Offset::ZERO`] lies before every record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Offset {
     /// The position in the upstream system: a Kafka offset, a byte, a commit LSN.

@@ -13,7 +13,8 @@ pub struct Precedence {
     pub after: Option<NonZeroU64>,
     /// The token by which the next write names this one.
     pub token: Option<NonZeroU64>,
-    /// For a row of a batch: the cluster time at which the batch was sent, in microseconds, plus the row's index. The partitions
-    /// admit the rows in any order, so a new event takes this as its admission time (protocol rule 67).
+    /// For a row of a batch: the cluster time at which the batch was sent, in microseconds, plus the row's
+    /// index. The partitions admit the rows in any order, so a new event takes this as its admission time
+    /// (protocol rule 67).
     pub batch_time_us: Option<NonZeroI64>,
 }

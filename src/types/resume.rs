@@ -9,8 +9,8 @@ const SEPARATOR: char = '~';
 
 /// A resume token: what a node has signed, and the positions that partitions have reached since.
 ///
-/// The client adds the positions, so that a node need not sign a token with every message. They need no signature: the
-/// primary looks for each of them in its log.
+/// The client adds the positions, so that a node need not sign a token with every message. They need no
+/// signature: the primary looks for each of them in its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResumeToken {
     /// The part that a node has signed.

@@ -1,7 +1,7 @@
 //! Stable sorts that share one instantiation of the algorithm.
 //!
-//! The standard library compiles its sort again for each element type and closure, at 5 to 30 kB each. These functions pay an
-//! allocation, and a dynamic call per comparison, instead: use them off the hot path.
+//! The standard library compiles its sort again for each element type and closure, at 5 to 30 kB each. These
+//! functions pay an allocation, and a dynamic call per comparison, instead: use them off the hot path.
 
 use std::cmp::Ordering;
 

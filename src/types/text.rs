@@ -19,14 +19,15 @@ pub fn shown_name(name: &str) -> String {
     escape(&cut(name, MAX_SHOWN_BYTES), is_deceptive).into_owned()
 }
 
-/// Whether a character changes how a terminal shows the text around it: control characters, line separators, and
-/// Unicode's `Bidi_Control` characters, which reorder letters.
+/// Whether a character changes how a terminal shows the text around it: control characters, line separators,
+/// and Unicode's `Bidi_Control` characters, which reorder letters.
 pub fn is_deceptive(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// The text as a terminal may show it: its [deceptive characters](is_deceptive) escaped, but for line breaks and tabs.
+/// The text as a terminal may show it: its [deceptive characters](is_deceptive) escaped, but for line breaks
+/// and tabs.
 pub fn visible(text: &str) -> Cow<'_, str> {
     escape(text, |character| !matches!(character, '\n' | '\t') && is_deceptive(character))
 }

@@ -41,7 +41,8 @@ impl Now {
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// The time of a node whose clock no other has confirmed. It is before every other, so nothing expires by it.
+    /// The time of a node whose clock no other has confirmed. It is before every other, so nothing expires by
+    /// it.
     pub const UNKNOWN: Timestamp = Timestamp(i64::MIN);
 
     /// The last millisecond of the year 9999.

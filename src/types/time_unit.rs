@@ -6,9 +6,11 @@ use schemars::JsonSchema;
 
 use super::Timestamp;
 
-/// Below this magnitude a number is far more likely seconds (up to the year 2286) than milliseconds (within 116 days of 1970).
+/// Below this magnitude a number is far more likely seconds (up to the year 2286) than milliseconds (within
+/// 116 days of 1970).
 const MAX_SECONDS: u64 = 10_000_000_000;
-/// From this magnitude on a number is more likely nanoseconds (from 1973) than microseconds (from the year 5138).
+/// From this magnitude on a number is more likely nanoseconds (from 1973) than microseconds (from the year
+/// 5138).
 const MIN_NANOSECONDS: u64 = 100_000_000_000_000_000;
 
 /// The unit of a number that counts from the Unix epoch. It is written `s`, `ms`, `us` or `ns`.
@@ -28,7 +30,8 @@ pub enum TimeUnit {
     Nanoseconds,
 }
 
-/// The refusal of a number as milliseconds, with the unit that it is likely in. Its text follows the number in a message.
+/// The refusal of a number as milliseconds, with the unit that it is likely in. Its text follows the number
+/// in a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongUnit(pub TimeUnit);
 
@@ -50,7 +53,8 @@ impl TimeUnit {
         }
     }
 
-    /// The unit in which `number` is the most plausible time. Zero is the same in all, and counts as milliseconds.
+    /// The unit in which `number` is the most plausible time. Zero is the same in all, and counts as
+    /// milliseconds.
     fn likely(number: i64) -> TimeUnit {
         match number.unsigned_abs() {
             1..MAX_SECONDS => TimeUnit::Seconds,
@@ -60,7 +64,8 @@ impl TimeUnit {
         }
     }
 
-    /// The time so many units after the epoch, rounded down to a millisecond; `None` outside the years 1 to 9999.
+    /// The time so many units after the epoch, rounded down to a millisecond; `None` outside the years 1
+    /// to 9999.
     pub fn timestamp(self, number: i64) -> Option<Timestamp> {
         let millis = match self {
             TimeUnit::Seconds => number.checked_mul(1_000)?,

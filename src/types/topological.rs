@@ -1,7 +1,7 @@
 //! Topological order of a dependency graph.
 
-/// The depth of each node: 0 if it has no dependencies, else one more than the deepest of them. `dependencies[node]` lists nodes
-/// by index.
+/// The depth of each node: 0 if it has no dependencies, else one more than the deepest of them.
+/// `dependencies[node]` lists nodes by index.
 ///
 /// # Errors
 /// The nodes of one cycle: each depends on the next, and the last on the first.
@@ -19,8 +19,9 @@ pub fn depths(dependencies: &[Vec<usize>]) -> Result<Vec<usize>, Vec<usize>> {
     Ok(depths.into_iter().flatten().collect())
 }
 
-/// Depth-first search of a graph whose edges are discovered on the way. `complete` either finishes a node, or returns an unfinished
-/// node that it depends on, and is called again once that is finished. It is called at most twice as often as there are nodes.
+/// Depth-first search of a graph whose edges are discovered on the way. `complete` either finishes a node, or
+/// returns an unfinished node that it depends on, and is called again once that is finished. It is called at
+/// most twice as often as there are nodes.
 ///
 /// # Errors
 /// The nodes of one cycle, as for [`depths`].

@@ -1,4 +1,5 @@
-//! Transcodes a document from JSON to TOML, token by token, so that both have one parser and one set of limits.
+//! Transcodes a document from JSON to TOML, token by token, so that both have one parser and one set of
+//! limits.
 //!
 //! Tables are written inline, so no name is repeated. A member whose value is null is left out.
 

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies the window state of one entity in one section. Entities whose hashes collide share a partition and their turns.
+/// Identifies the window state of one entity in one section. Entities whose hashes collide share a partition
+/// and their turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WindowKey {
     /// The number of the section.

@@ -84,7 +84,8 @@ fn simulated_payments_get_the_same_scores_with_rolling_and_with_precomputed_feat
     }
 }
 
-/// Writes payments and pastes the commands that are printed into a shell, as a newcomer would. Returns the scores by key.
+/// Writes payments and pastes the commands that are printed into a shell, as a newcomer would. Returns the
+/// scores by key.
 fn load(flags: &[&str]) -> BTreeMap<i64, f64> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("some payments.csv");

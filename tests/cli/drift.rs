@@ -66,7 +66,8 @@ impl Shop {
         self.run_with_file(&["apply", "-f"], "resources.toml", text);
     }
 
-    /// Writes 1,000 orders, of which so many are large frauds. A report then ends the sampling period, so that all of them count.
+    /// Writes 1,000 orders, of which so many are large frauds. A report then ends the sampling period, so
+    /// that all of them count.
     fn order(&self, time: &str, frauds: u32) {
         let first = self.next_id.replace(self.next_id.get() + 1_000);
         let row = |at| {

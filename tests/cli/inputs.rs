@@ -1,4 +1,5 @@
-//! Files as other programs write them: units of time, missing columns, and samples with rows that the model cannot take.
+//! Files as other programs write them: units of time, missing columns, and samples with rows that the model
+//! cannot take.
 
 use std::{fs, io::Write, process::Stdio};
 

@@ -1,4 +1,5 @@
-//! Models of texts and images, from a downloaded directory to stored scores. `tests/model/pretrained.py` writes the fixtures.
+//! Models of texts and images, from a downloaded directory to stored scores. `tests/model/pretrained.py`
+//! writes the fixtures.
 
 use std::{fs, path::Path};
 

@@ -39,7 +39,8 @@ const ROW: &str = concat!(
     r#""v":[0.1,"-Infinity","NaN"],"absent":null,"fraud":null}"#
 );
 
-/// The first JSON object in a response, which may be an event stream. HTTP/1.0 keeps the body from being chunked.
+/// The first JSON object in a response, which may be an event stream. HTTP/1.0 keeps the body from being
+/// chunked.
 fn http_get(node: &Node, path: &str) -> String {
     let mut stream = TcpStream::connect(&node.address).unwrap();
     write!(stream, "GET /v1/maps/m/{path} HTTP/1.0\r\nhost: localhost\r\n\r\n").unwrap();

@@ -267,7 +267,8 @@ fn a_lost_partition_does_not_keep_later_segments() {
     drop(node);
     fs::write(folder.path("data/rows/0000.snapshot"), "damaged").unwrap();
 
-    // Each start begins a segment. This one gets an entry of the intact partition, which a snapshot then covers.
+    // Each start begins a segment. This one gets an entry of the intact partition, which a snapshot then
+    // covers.
     let node = start();
     node.run(&["map", "create", "more", "--plain"]).json();
     drop(node);
@@ -293,7 +294,8 @@ fn settings_that_would_lose_rows_are_refused() {
     assert!(refusal(&["--data-dir", &folder.path("other")]).contains("the rows of another node"));
 }
 
-/// A line of output without the layout of its first map, which is the cluster's, and the measurement of its first model.
+/// A line of output without the layout of its first map, which is the cluster's, and the measurement of its
+/// first model.
 fn restorable(mut line: Value) -> String {
     for pointer in
         ["/maps/0/status/layout", "/maps/0/status/uid", "/models/0/status/versions/0/suggested_deadline_ms"]

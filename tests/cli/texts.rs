@@ -1,4 +1,5 @@
-//! A model that reads texts beside numbers, as scikit-learn exports one: from its file and a CSV to scores in a map.
+//! A model that reads texts beside numbers, as scikit-learn exports one: from its file and a CSV to scores in
+//! a map.
 
 use std::fs;
 

@@ -104,7 +104,8 @@ fn a_line_sets_what_it_names_and_a_broken_file_sets_nothing() {
     assert_eq!(changed(payments.rows("loss IS NOT NULL")), [json!([3.0, null])]);
 }
 
-/// Without an affinity column: the ids 0 to 2,999 with the affinity `a`, the id 1 also with `b`, and the id 2 also with none.
+/// Without an affinity column: the ids 0 to 2,999 with the affinity `a`, the id 1 also with `b`, and the id 2
+/// also with none.
 fn notes() -> Payments {
     let notes = Payments { node: Node::start(&[]), folder: tempfile::tempdir().unwrap() };
     let schema = r#"

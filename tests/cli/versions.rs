@@ -1,4 +1,5 @@
-//! A model with categories from `init` to its removal: compared with its library, and followed by next versions.
+//! A model with categories from `init` to its removal: compared with its library, and followed by next
+//! versions.
 
 use std::{fs, thread::sleep, time::Duration};
 

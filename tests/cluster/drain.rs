@@ -105,7 +105,8 @@ async fn a_node_that_leaves_gives_away_what_it_holds_and_says_goodbye() {
     soon(read_all(&client, written)).await;
 }
 
-/// Raises a counter over HTTP, over and over; says how often. Nothing may be refused, and each answer has the next number.
+/// Raises a counter over HTTP, over and over; says how often. Nothing may be refused, and each answer has the
+/// next number.
 fn count_over_http(address: String, key: i64) -> Load<i64> {
     Load::start(async move |enough| {
         let row = format!("/v1/maps/payments/rows/{key}");

@@ -112,7 +112,8 @@ async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let other = Cluster::found_with(2, Options { partition_count: 5, ..options() }).await;
     let client = other.client(0).await;
     assert!(soon(client.restore(folder.path(), drop)).await.unwrap().rows as i64 >= 15 * CARDS);
-    // Those that the backup has are overwritten, which is no event: rows and window states must be of the same moment.
+    // Those that the backup has are overwritten, which is no event: rows and window states must be of the
+    // same moment.
     let map = client.map("payments").await.unwrap();
     pay(&map, 3..7, now).await;
     assert_all_counted(&map, 7).await;

@@ -13,7 +13,8 @@ use crate::{
     scoring::{patients, screening},
 };
 
-/// A LightGBM model: 10 if the first input is above 0, plus 2 if the second is, plus 4 if the third is. Half of all rows are.
+/// A LightGBM model: 10 if the first input is above 0, plus 2 if the second is, plus 4 if the third is. Half
+/// of all rows are.
 fn stumps() -> Deployment {
     let tree = |(at, value): (usize, &u32)| {
         format!(
@@ -141,7 +142,8 @@ fn point() -> serde_json::Value {
     json!({ "pair": [1, -1], "x": 3, "z": 1 })
 }
 
-/// Row 0 is older than the binding. Row 1 is declined by revision 1, which reads `twice` and scores 14. Revision 2 would score 10.
+/// Row 0 is older than the binding. Row 1 is declined by revision 1, which reads `twice` and scores 14.
+/// Revision 2 would score 10.
 async fn decided(client: &Client) -> Map {
     client.create_map("points", Some(&format!("{DECIDED_SCHEMA}{TWICE}"))).await.unwrap();
     client.deploy(stumps()).await.unwrap();

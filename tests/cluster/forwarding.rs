@@ -170,8 +170,8 @@ async fn many_long_values_pass_through_one_node_within_its_credit() {
             answered += 1;
             match reply.answer.unwrap() {
                 Answer::Written(written) => olds += usize::from(written.old.is_some()),
-                // The results kept for retries are bounded: the session has to acknowledge. And on a machine that is
-                // busy a lease may run out.
+                // The results kept for retries are bounded: the session has to acknowledge. And on a machine
+                // that is busy a lease may run out.
                 Answer::Error(error) => assert!(is_passing(error.class()), "{error:?}"),
                 other => panic!("{other:?}"),
             }
@@ -222,7 +222,8 @@ async fn a_query_at_any_node_gives_every_row_once() {
     }
 }
 
-/// The keys that a query gives, each once. On a busy machine a lease may lapse between two pages, and the query asks to be run again.
+/// The keys that a query gives, each once. On a busy machine a lease may lapse between two pages, and the
+/// query asks to be run again.
 async fn keys(grid: &mut GridClient<Channel>, ask: v1::QueryRequest) -> BTreeSet<Key> {
     soon(async {
         loop {

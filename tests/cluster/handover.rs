@@ -35,7 +35,8 @@ fn is_passing(answer: &Result<Outcome>) -> bool {
     answer.as_ref().is_err_and(|error| matches!(error.class, Class::NotPrimary | Class::Unavailable))
 }
 
-/// Writes for as long as this node has the key's primary. The last write and its answer, if another node has given it.
+/// Writes for as long as this node has the key's primary. The last write and its answer, if another node has
+/// given it.
 async fn write(grid: Grid, map: MapId, key: i64) -> Option<(Request, Outcome)> {
     let session = grid.open_session().await.unwrap();
     let partition = grid.partition_of(&Key::from(key));

@@ -1,4 +1,5 @@
-//! A job over several nodes, one of which is killed while it runs: every row is scored all the same, and counted once.
+//! A job over several nodes, one of which is killed while it runs: every row is scored all the same, and
+//! counted once.
 
 use embergrid_base::types::{JobId, Key};
 use embergrid_client::{

@@ -65,7 +65,8 @@ async fn lookups_and_groups_continue_over_many_turns_and_pages() {
     let cluster = Cluster::found_with(2, Options { partition_count: 7, ..options() }).await;
     let client = cluster.client(0).await;
     cards(&client, ROWS, &"n".repeat(2_000)).await;
-    // A row takes about 20,000 steps, so even the 200 rows of one card outlast the inline turn, and a partition outlasts a page.
+    // A row takes about 20,000 steps, so even the 200 rows of one card outlast the inline turn, and a
+    // partition outlasts a page.
     let slow = ["length(upper(note))"; 10].join(" + ");
     for (condition, ids) in [("card = 3", (3..ROWS).step_by(20)), ("TRUE", (0..ROWS).step_by(1))] {
         let statement =

@@ -45,7 +45,8 @@ async fn an_old_folder_of_a_sole_voter_does_not_lead() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     let mut cluster = found(Duration::from_millis(300)).await;
-    // Node 2 holds nothing, so it cannot tell that node 0 is stale. The old copies are served before node 1 is back.
+    // Node 2 holds nothing, so it cannot tell that node 0 is stale. The old copies are served before node 1
+    // is back.
     let witness = cluster.grid(2).me();
     cluster.client(0).await.call(DrainNode { node: witness.to_string() }).await.unwrap();
     cluster

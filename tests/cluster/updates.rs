@@ -86,7 +86,8 @@ async fn updates_that_arrive_together_keep_their_own_text_and_map() {
     assert_eq!((stored(&notes, "a").await, stored(&others, "a").await), (Some(20_040), Some(20_020)));
 }
 
-/// The answer to a call on the row `a`, which is rewritten under the schema `wider` while the node waits for the body.
+/// The answer to a call on the row `a`, which is rewritten under the schema `wider` while the node waits for
+/// the body.
 async fn answer_across_a_schema_change(call: &str, body: &str, wider: &str) -> String {
     let (cluster, map) = notes().await;
     let request = BegunRequest::send(&cluster.nodes[0].address, call, body).await;

@@ -87,7 +87,8 @@ impl Arguments {
     }
 }
 
-/// What each of five nodes has of this machine, in hundredths of a core, where a quarter of it is left to their clients.
+/// What each of five nodes has of this machine, in hundredths of a core, where a quarter of it is left to
+/// their clients.
 fn own_share() -> Result<u64, String> {
     let cores = available_parallelism().map_err(|error| error.to_string())?;
     Ok((cores.get() as u64 * 15).min(100))

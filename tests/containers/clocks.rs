@@ -1,4 +1,5 @@
-//! The nodes' time of day, which a library in their processes moves by what a file says (`docker/tests/clock.c`).
+//! The nodes' time of day, which a library in their processes moves by what a file says
+//! (`docker/tests/clock.c`).
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

@@ -70,8 +70,8 @@ pub(crate) async fn connect_with(mut options: Options) -> Told<Client> {
     Client::with_options(options).await.map_err(|error| error.to_string())
 }
 
-/// Whether a control leader is known, so many nodes are up and filled, and every partition has all its copies. One that is
-/// down for good is still told of for a while.
+/// Whether a control leader is known, so many nodes are up and filled, and every partition has all its
+/// copies. One that is down for good is still told of for a while.
 pub(crate) fn is_whole(status: &ClusterStatus, nodes: usize) -> bool {
     let healthy = status.partitions.total > 0 && status.partitions.healthy == status.partitions.total;
     let mut present = status.nodes.iter().filter(|node| !["down", "left"].contains(&node.state.as_str()));

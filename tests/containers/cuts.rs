@@ -1,5 +1,5 @@
-//! Cuts between a node and its peers, by rules of the packet filter in the container's own network. Clients still reach it,
-//! which is the harder of cuts: it may believe that all is well.
+//! Cuts between a node and its peers, by rules of the packet filter in the container's own network. Clients
+//! still reach it, which is the harder of cuts: it may believe that all is well.
 
 use std::process::Command;
 

@@ -1,8 +1,10 @@
-//! The witness of the tests with containers: it does to the nodes what happens to nodes, while clients of its own read and
-//! write through the SDK and record what they asked, when, and what they were answered; in the end it judges.
+//! The witness of the tests with containers: it does to the nodes what happens to nodes, while clients of its
+//! own read and write through the SDK and record what they asked, when, and what they were answered; in the
+//! end it judges.
 //!
-//! `docker/test` starts the cluster, runs this, and removes the cluster again: a run is named there. It prints one JSON
-//! object. `harness = false`, and no part of `cargo test`: without containers there is nothing to see.
+//! `docker/test` starts the cluster, runs this, and removes the cluster again: a run is named there. It
+//! prints one JSON object. `harness = false`, and no part of `cargo test`: without containers there is
+//! nothing to see.
 //!
 //! - [`scenario`]: what happens in each test, and its figures;
 //! - [`load`]: the clients, each kind with the promise that it watches over;

@@ -54,8 +54,9 @@ impl Node {
         docker(&["kill", "--signal", "CONT", &self.name()]).map(drop)
     }
 
-    /// From now on it gets so many hundredths of its core at most, in shares of a period that is short beside what a caller
-    /// waits for an answer: by the usual one, a node would stand still for most of a tenth of a second at a time.
+    /// From now on it gets so many hundredths of its core at most, in shares of a period that is short beside
+    /// what a caller waits for an answer: by the usual one, a node would stand still for most of a tenth of a
+    /// second at a time.
     pub(crate) fn limit(self, cpu: u64) -> Told<()> {
         const PERIOD_US: u64 = 10_000;
         let period = PERIOD_US.to_string();

@@ -1,5 +1,5 @@
-//! How fast this machine computes. One that is shared may take twice as long a minute later, and all that runs on it with it: what is
-//! measured now and then can be compared only beside that.
+//! How fast this machine computes. One that is shared may take twice as long a minute later, and all that
+//! runs on it with it: what is measured now and then can be compared only beside that.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -40,8 +40,8 @@ fn measure(over: &Receiver<Infallible>) -> Told<f64> {
     }
 }
 
-/// Rows are put into a map and dropped, as a node does it. Others slow that down through caches and memory that they share with it;
-/// arithmetic alone would notice little of them.
+/// Rows are put into a map and dropped, as a node does it. Others slow that down through caches and memory
+/// that they share with it; arithmetic alone would notice little of them.
 fn work() {
     let mut rows = BTreeMap::new();
     let mut key = 1_u64;

@@ -60,7 +60,8 @@ pub(crate) fn all() -> Vec<Check> {
     all
 }
 
-/// The rules are looked at depth first, which takes the least memory; variants breadth first, for a short story.
+/// The rules are looked at depth first, which takes the least memory; variants breadth first, for a short
+/// story.
 fn search(model: impl Subject, threads: usize) -> Outcome {
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures);
     if model.is_variant() {

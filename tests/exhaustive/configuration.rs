@@ -1,5 +1,5 @@
-//! Who holds the partition, and the steps from one configuration to the next: what `catalog` applies, node by node instead
-//! of join id by join id, for the model has one partition.
+//! Who holds the partition, and the steps from one configuration to the next: what `catalog` applies, node by
+//! node instead of join id by join id, for the model has one partition.
 
 use crate::scope::Scope;
 
@@ -27,7 +27,8 @@ pub(crate) struct Configuration {
     /// None if the partition is lost.
     pub(crate) primary: Option<u8>,
     pub(crate) places: [Place; NODES],
-    /// How many times each node was added: a replica is a node and this number, as a join id is fresh for each addition.
+    /// How many times each node was added: a replica is a node and this number, as a join id is fresh for
+    /// each addition.
     pub(crate) joins: [u8; NODES],
     pub(crate) successor: Option<u8>,
     pub(crate) handed_over: bool,
@@ -90,7 +91,8 @@ impl Configuration {
         self.primary = Some(heir as u8);
     }
 
-    /// Takes a node out of the in-sync set. It stays eligible while too few are left for anything to be committed.
+    /// Takes a node out of the in-sync set. It stays eligible while too few are left for anything to be
+    /// committed.
     pub(crate) fn take_out(&mut self, node: usize, scope: &Scope) {
         self.places[node] = Place::Nothing;
         if self.count(Place::InSync) < scope.min_in_sync {
@@ -141,7 +143,8 @@ impl Configuration {
         held
     }
 
-    /// Who may take over from a primary that was taken out: those that are up if any is, in sync or else eligible.
+    /// Who may take over from a primary that was taken out: those that are up if any is, in sync or else
+    /// eligible.
     pub(crate) fn heirs(&self, up: &[bool; NODES]) -> Vec<usize> {
         let place = if self.count(Place::InSync) > 0 { Place::InSync } else { Place::Eligible };
         let heard: Vec<usize> = self.at(place).filter(|node| up[*node]).collect();

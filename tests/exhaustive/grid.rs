@@ -380,7 +380,8 @@ impl Grid {
                 });
             }
             Supervision::Promote(node) => {
-                // The control group has waited out every lease that it granted to those in sync, and grants none.
+                // The control group has waited out every lease that it granted to those in sync, and grants
+                // none.
                 let in_sync: Vec<usize> = state.control.present().at(Place::InSync).collect();
                 for holder in in_sync {
                     if let Some(tenure) = state.nodes[holder].as_mut().and_then(Replica::tenure_mut) {

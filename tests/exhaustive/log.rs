@@ -3,8 +3,8 @@
 /// More writes than this are not in any scope.
 const LONGEST: usize = 3;
 
-/// What a replica holds, committed or not. An entry is the epoch in which it was prepared: with its place in the log that is
-/// its position, and no two entries share one.
+/// What a replica holds, committed or not. An entry is the epoch in which it was prepared: with its place in
+/// the log that is its position, and no two entries share one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Log {
     len: u8,

@@ -132,7 +132,8 @@ fn has_admitted(grid: &Grid, state: &State) -> bool {
     })
 }
 
-/// What the first primary held is with the third node, role and all, and the first one holds nothing any more.
+/// What the first primary held is with the third node, role and all, and the first one holds nothing any
+/// more.
 fn has_migrated(grid: &Grid, state: &State) -> bool {
     leader(grid, state).is_some_and(|leader| {
         let present = &leader.configuration;

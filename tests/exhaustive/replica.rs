@@ -1,4 +1,5 @@
-//! One replica: what it becomes by a configuration, and what it makes of entries, as `partition::replication` does it.
+//! One replica: what it becomes by a configuration, and what it makes of entries, as `partition::replication`
+//! does it.
 
 use crate::{
     configuration::{Configuration, NODES, Place},
@@ -122,8 +123,8 @@ impl Replica {
         }
     }
 
-    /// Takes a later configuration. The same primary goes on where this is the very next one; after a gap nothing learned
-    /// before counts.
+    /// Takes a later configuration. The same primary goes on where this is the very next one; after a gap
+    /// nothing learned before counts.
     pub(crate) fn configure(&mut self, node: usize, next: Configuration) {
         let before = self.configuration;
         if next.places[node] != Place::Nothing && next.joins[node] != self.join {
@@ -172,8 +173,8 @@ impl Replica {
         }
     }
 
-    /// Takes the primary's log, which is committed up to `committed`; how far it is the primary's now. None if nothing
-    /// is to be told.
+    /// Takes the primary's log, which is committed up to `committed`; how far it is the primary's now. None
+    /// if nothing is to be told.
     pub(crate) fn prepare(&mut self, log: &Log, committed: u8) -> Option<u8> {
         let (Role::Backup(mut follower) | Role::Learner { mut follower, .. }) = self.role else {
             return None;
@@ -211,7 +212,8 @@ impl Replica {
         }
     }
 
-    /// Commits what every replica has that a commit needs, and serves when all that it brought along is committed.
+    /// Commits what every replica has that a commit needs, and serves when all that it brought along is
+    /// committed.
     pub(crate) fn advance(&mut self, waits: bool, scope: &Scope, variant: Option<Variant>) {
         let end = self.log.len();
         let committed = self.committed;

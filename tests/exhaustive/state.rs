@@ -16,8 +16,8 @@ pub(crate) struct State {
     pub(crate) nodes: [Option<Replica>; NODES],
     /// Frames that were sent. Any may arrive at any time, often or never.
     pub(crate) frames: Vec<Frame>,
-    /// By node, the tenure in which a read has read less than was known when it began, and has yet to check its lease. Such
-    /// a read keeps nobody from anything: it is begun as soon as it can be.
+    /// By node, the tenure in which a read has read less than was known when it began, and has yet to check
+    /// its lease. Such a read keeps nobody from anything: it is begun as soon as it can be.
     pub(crate) stale_reads: [Option<u8>; NODES],
     /// What clients know to be committed: what was acknowledged, or could be read.
     pub(crate) seen: Log,
@@ -144,15 +144,16 @@ impl State {
         }
     }
 
-    /// Whether a primary has not proposed a replica yet. Then it does so only while it holds that one's lease.
+    /// Whether a primary has not proposed a replica yet. Then it does so only while it holds that one's
+    /// lease.
     pub(crate) fn is_first_proposal(&self, node: usize, other: usize) -> bool {
         let tenure = self.replica(node).and_then(Replica::tenure);
         let peer = tenure.and_then(|tenure| tenure.peers[other]);
         peer.is_some_and(|peer| matches!(peer.standing, Standing::Filled { .. }))
     }
 
-    /// A node has granted a lease to one that has been primary for a while: whatever that one granted before, or knew to
-    /// run out before that, is over by the time that this lease is.
+    /// A node has granted a lease to one that has been primary for a while: whatever that one granted before,
+    /// or knew to run out before that, is over by the time that this lease is.
     pub(crate) fn outlast(&mut self, holder: usize, grantor: usize) {
         for tenure in self.nodes.iter_mut().flatten().filter_map(Replica::tenure_mut) {
             for (from, peer) in tenure.peers.iter_mut().enumerate() {
@@ -165,7 +166,8 @@ impl State {
         }
     }
 
-    /// What needs no choice happens at once: grants, what a primary says of itself, commits; what has no future goes.
+    /// What needs no choice happens at once: grants, what a primary says of itself, commits; what has no
+    /// future goes.
     pub(crate) fn settle(&mut self, grid: &Grid) {
         self.catch_up();
         self.grant();
@@ -190,8 +192,8 @@ impl State {
         self.forget(grid);
     }
 
-    /// Whoever holds nothing and is given nothing does not care which configuration it knows, nor whether it starts anew
-    /// or is heard again sooner or later.
+    /// Whoever holds nothing and is given nothing does not care which configuration it knows, nor whether it
+    /// starts anew or is heard again sooner or later.
     fn catch_up(&mut self) {
         let present = *self.control.present();
         for node in (0..NODES).filter(|node| present.places[*node] == Place::Nothing) {
@@ -202,8 +204,8 @@ impl State {
         }
     }
 
-    /// A grant only lets its holder serve, and its end only lets others take over: so it is given as early as it can be,
-    /// and ends when somebody waits for its end.
+    /// A grant only lets its holder serve, and its end only lets others take over: so it is given as early as
+    /// it can be, and ends when somebody waits for its end.
     fn grant(&mut self) {
         let present = *self.control.present();
         for node in 0..NODES {

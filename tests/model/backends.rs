@@ -31,7 +31,8 @@ fn burn_backends() -> impl Iterator<Item = Backend> {
     Backend::ALL.iter().copied().filter(|backend| *backend != Backend::Native)
 }
 
-/// The operators that the table runs on burn for floats without exception, read from the page that is generated from it.
+/// The operators that the table runs on burn for floats without exception, read from the page that is
+/// generated from it.
 fn always_on_burn() -> BTreeSet<&'static str> {
     let row = |line: &'static str| match line.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         ["", name, _, burn, note, ""] if burn == "always" || (burn == "floats" && note.is_empty()) => {
@@ -53,7 +54,8 @@ fn no_native_kernel_runs_in_place_of_burn() {
             .into_iter()
             .filter(|file| file.exists())
     });
-    // This model selects the rows with missing values, so most of its tensors are empty, which burn does not support.
+    // This model selects the rows with missing values, so most of its tensors are empty, which burn does not
+    // support.
     let files = files.filter(|file| !file.ends_with("knn_imputed_whole/model.onnx"));
     let files: Vec<_> = files.collect();
     let expected: _ = always_on_burn();

@@ -1,4 +1,5 @@
-//! Models on the device of the backend `wgpu`. The golden samples run there too, beside the other backends: see `main.rs`.
+//! Models on the device of the backend `wgpu`. The golden samples run there too, beside the other backends:
+//! see `main.rs`.
 
 use std::process::Command;
 

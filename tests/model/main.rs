@@ -1,8 +1,8 @@
 //! Models as their libraries export them: the engine gives what the libraries predict.
 //!
-//! The fixtures are a part of what `exports.py` writes, and in `native` of what `natives.py` writes; run them for all. Those
-//! of burn (`burn_*`) are written by the program `layers` of models/digits-burn/train, those in
-//! `exported/torch` by `torch_exports.py`, and those in `exported/keras` by `keras_exports.py`.
+//! The fixtures are a part of what `exports.py` writes, and in `native` of what `natives.py` writes; run them
+//! for all. Those of burn (`burn_*`) are written by the program `layers` of models/digits-burn/train, those
+//! in `exported/torch` by `torch_exports.py`, and those in `exported/keras` by `keras_exports.py`.
 
 mod backends;
 #[cfg(feature = "gpu")]

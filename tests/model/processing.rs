@@ -1,4 +1,5 @@
-//! Tokenizers, image decoders and heads in the graph. `pretrained.py` writes the models and what the libraries compute.
+//! Tokenizers, image decoders and heads in the graph. `pretrained.py` writes the models and what the
+//! libraries compute.
 
 use std::{fs, path::Path};
 

@@ -1,5 +1,5 @@
-//! Rollouts at full size: three processes with much of their memory in use are restarted one by one, each as soon as the
-//! startup check of the one before passes.
+//! Rollouts at full size: three processes with much of their memory in use are restarted one by one, each as
+//! soon as the startup check of the one before passes.
 //!
 //! `cargo test --release --test rollout -- --test-threads 1`
 

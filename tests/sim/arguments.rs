@@ -69,7 +69,8 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Parses a command line. Flags of Rust's own test harness are honoured or ignored; any other unknown flag is a panic.
+    /// Parses a command line. Flags of Rust's own test harness are honoured or ignored; any other unknown
+    /// flag is a panic.
     pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Self {
         let mut read = Self::default();
         while let Some(word) = words.next() {

@@ -34,7 +34,8 @@ pub(crate) fn is_scored(row: &Record) -> bool {
     row.lineage().any(|from| !from.is_refused())
 }
 
-/// Whether a write has kept the lineage of the row that it replaced, which names the row version that was scored.
+/// Whether a write has kept the lineage of the row that it replaced, which names the row version that was
+/// scored.
 pub(crate) fn keeps_lineage(old: &Record, new: &Record) -> bool {
     let kept =
         old.lineage().map(|from| Lineage { kept_from: from.kept_from.or(Some(old.row_version())), ..from });

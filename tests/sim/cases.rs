@@ -19,7 +19,8 @@ const HUNTED: u64 = 100;
 /// The number of seeds that the cases try.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// Two seeds of each mode, for the unoptimised build of `cargo test`. That is too few to expect any rare event.
+    /// Two seeds of each mode, for the unoptimised build of `cargo test`. That is too few to expect any rare
+    /// event.
     #[default]
     Quick,
     /// All seeds, among which the rare events of each mode must happen: `--all-seeds`.
@@ -323,7 +324,8 @@ fn the_search_for_an_order_finds_one_where_one_is() -> Verdict {
     ensure(refused.is_empty(), || format!("no order is found for {refused:?}"))
 }
 
-/// Nodes that do not look at the lease fail after some trouble or other: most of what there was has nothing to do with it.
+/// Nodes that do not look at the lease fail after some trouble or other: most of what there was has nothing
+/// to do with it.
 fn a_seed_that_fails_is_cut_down() -> Verdict {
     let plan = Plan { unchecked_reads: true, ..Plan::short() };
     let failing =

@@ -1,4 +1,5 @@
-//! A map with three chained models: `risk` reads the amount, `embed` gives a vector of the risk, and `rank` reads that vector.
+//! A map with three chained models: `risk` reads the amount, `embed` gives a vector of the risk, and `rank`
+//! reads that vector.
 
 use embergrid_base::row::{Column, Kind, Schema};
 use embergrid_base::types::{Digest, SchemaId};

@@ -1,9 +1,9 @@
-//! Linearizability, key by key, from what clients saw and when, and from nothing else: there is an order of the operations,
-//! none before it was asked or after it was answered, in which one row explains every answer.
+//! Linearizability, key by key, from what clients saw and when, and from nothing else: there is an order of
+//! the operations, none before it was asked or after it was answered, in which one row explains every answer.
 //!
-//! The search is Wing and Gong's with Lowe's memory of what was tried. An operation that was never answered may have
-//! happened at any time after it was asked, or not at all. A version names one write: what nobody was told the version of,
-//! has that under which it is first seen, and no other afterwards.
+//! The search is Wing and Gong's with Lowe's memory of what was tried. An operation that was never answered
+//! may have happened at any time after it was asked, or not at all. A version names one write: what nobody
+//! was told the version of, has that under which it is first seen, and no other afterwards.
 
 // Beside this file, for whoever else takes this one in.
 #[path = "known.rs"]
@@ -146,7 +146,8 @@ struct Search<'a> {
     versions: Versions,
     /// The operations without an answer, a bit each.
     unanswered: u128,
-    /// For the answered operations that are done and the row after them, the sets of all operations that have led there.
+    /// For the answered operations that are done and the row after them, the sets of all operations that have
+    /// led there.
     tried: HashMap<(u128, State), Vec<u128>>,
     states: usize,
 }
@@ -164,7 +165,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Notes a state, unless it was reached with a subset of these unanswered operations: that has left more choices.
+    /// Notes a state, unless it was reached with a subset of these unanswered operations: that has left more
+    /// choices.
     fn visit(&mut self, done: u128, state: State) -> bool {
         let earlier = self.tried.entry((done & !self.unanswered, state)).or_default();
         if self.states == MAX_STATES || earlier.iter().any(|earlier| earlier & !done == 0) {
@@ -187,8 +189,8 @@ impl<'a> Search<'a> {
         }
         let soonest = left.iter().map(|at| self.operations[*at].answered_us).min().unwrap_or(u64::MAX);
         let may_be_next = |at: &usize| self.operations[*at].asked_us <= soonest;
-        // Most unanswered operations never happened, and are left over at the end. Tried first, a wrong one would be
-        // taken back only after all subsets of the others.
+        // Most unanswered operations never happened, and are left over at the end. Tried first, a wrong one
+        // would be taken back only after all subsets of the others.
         let (mut unanswered, answered): (Vec<usize>, Vec<usize>) =
             left.into_iter().filter(may_be_next).partition(|at| self.operations[*at].answer == Answer::None);
         // Unanswered puts of one kind are interchangeable: trying only the first makes n + 1 subsets of 2^n.

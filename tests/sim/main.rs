@@ -1,30 +1,36 @@
-//! The promises, kept or broken under a seeded scheduler. `alone` has one partition's core by itself; `cluster` has three
-//! nodes, and up to seven. A seed that fails fails again, in the same way.
+//! The promises, kept or broken under a seeded scheduler. `alone` has one partition's core by itself;
+//! `cluster` has three nodes, and up to seven. A seed that fails fails again, in the same way.
 //!
-//! `cargo test --test sim` runs the cases with two seeds each. `cargo sim` is optimised, with debug assertions:
-//! `cargo sim --all-seeds` runs the cases with a few dozen seeds, and `cargo sim --seeds 5000 --from 1000 [--json]` runs longer
-//! seeds of the cluster.
+//! `cargo test --test sim` runs the cases with two seeds each. `cargo sim` is optimised, with debug
+//! assertions: `cargo sim --all-seeds` runs the cases with a few dozen seeds, and
+//! `cargo sim --seeds 5000 --from 1000 [--json]` runs longer seeds of the cluster.
 //!
 //! - `--all-modes` divides the seeds among the combinations of the workloads below;
 //! - `--traces` prints the traces of a fixed set of seeds over all modes, for `.ci/same-traces`;
-//! - `--floors` runs further seeds until enough of them count to enforce the floors, and fails if four times as many do not suffice;
+//! - `--floors` runs further seeds until enough of them count to enforce the floors, and fails if four times
+//!   as many do not suffice;
 //! - `--twice` runs each seed twice, which must come to the same trace;
 //! - `--shrink --from SEED` cuts a seed that fails down to few troubles, and says how to run it;
-//! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
-//!   another throw of all that is left to chance;
+//! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as
+//!   short, and with another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
 //! - `--processors` has clients call an entry processor, beside update jobs;
 //! - `--rollouts` adds shadows, canaries and guarded rollouts to any workload;
 //! - `--keyed` gives the writes of any workload idempotency keys in place of sessions;
-//! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows meanwhile;
-//! - `--context` has clients that write events and labels to a map with windows of other entities and a lookup;
+//! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows
+//!   meanwhile;
+//! - `--context` has clients that write events and labels to a map with windows of other entities and a
+//!   lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
-//! - `--origin` has that source read a table whose rows keep changing, into a map of events whose features get copies;
-//! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
+//! - `--origin` has that source read a table whose rows keep changing, into a map of events whose features
+//!   get copies;
+//! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at
+//!   once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
-//! `cargo sim --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--record] [--json]` switches known faults on, one at a time, and
-//! runs seeds of the cluster until one of them fails. `--record` keeps that seed, to be tried first from then on.
+//! `cargo sim --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--record] [--json]` switches known faults on,
+//! one at a time, and runs seeds of the cluster until one of them fails. `--record` keeps that seed, to be
+//! tried first from then on.
 
 #![allow(
     clippy::unwrap_used,

@@ -51,7 +51,8 @@ pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
     has_passed
 }
 
-/// Prints the traces of a fixed set of seeds, each with the command that runs it. Returns whether all have passed.
+/// Prints the traces of a fixed set of seeds, each with the command that runs it. Returns whether all have
+/// passed.
 pub(crate) fn print_traces() -> bool {
     let mut has_passed = true;
     for (index, (flags, _)) in (0..).zip(MODES) {

@@ -1,4 +1,5 @@
-//! Mutation testing of the simulator: with each known fault (`embergrid_base::mutant`), some seed must fail that passes without it.
+//! Mutation testing of the simulator: with each known fault (`embergrid_base::mutant`), some seed must fail
+//! that passes without it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +15,8 @@ use super::seeds::{self, Failure, attempt};
 
 /// The default number of seeds that a mutant may survive.
 const SEEDS: u64 = 2_000;
-/// A change of the product shifts the schedule of a recorded seed, but leaves its cluster and its troubles. So many other throws
-/// of the rest are tried before any other seed.
+/// A change of the product shifts the schedule of a recorded seed, but leaves its cluster and its troubles.
+/// So many other throws of the rest are tried before any other seed.
 const CHANCES: u64 = 30;
 /// The number of mutants that `--rotate` selects.
 const A_DAY: usize = 5;
@@ -71,8 +72,8 @@ impl fmt::Display for Throw {
 struct Caught {
     seed: Throw,
     message: String,
-    /// Whether the trace had changed by the time of the failure. An assertion or an oracle that reads the state of a replica may
-    /// come before the first wrong effect.
+    /// Whether the trace had changed by the time of the failure. An assertion or an oracle that reads the
+    /// state of a replica may come before the first wrong effect.
     changes_trace: bool,
 }
 
@@ -170,7 +171,8 @@ fn describe(mutant: Mutant, verdict: &Result<Caught, String>, as_json: bool) -> 
     }
 }
 
-/// A fault of rolling features, context, connectors, rollouts, processors or keys shows only in its workload, one of durability only where nodes have disks.
+/// A fault of rolling features, context, connectors, rollouts, processors or keys shows only in its workload,
+/// one of durability only where nodes have disks.
 fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::ShipsNoOlderLog {
         return |seed| Plan { only_moves: true, ..durable(seed) };

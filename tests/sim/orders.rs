@@ -1,7 +1,7 @@
 //! The map of events that a source fills from the simulated origin, a table whose rows keep changing.
 //!
-//! Each served feature gets copies while a run goes on. A copy has the same definition under another name, so a backfill must give
-//! it the value that was served.
+//! Each served feature gets copies while a run goes on. A copy has the same definition under another name, so
+//! a backfill must give it the value that was served.
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_core::catalog::{BindingFile, Command, Map};
@@ -48,8 +48,8 @@ pub(crate) struct Setup {
     /// Whether a delete sets the label `is_deleted`. If not, it is ignored.
     pub(crate) has_delete_label: bool,
     pub(crate) has_ttl: bool,
-    /// Whether the origin waits for each transaction to take effect everywhere before it begins the next. Only then does the
-    /// contract promise that a backfill reproduces the windows of other entities.
+    /// Whether the origin waits for each transaction to take effect everywhere before it begins the next.
+    /// Only then does the contract promise that a backfill reproduces the windows of other entities.
     pub(crate) has_one_writer: bool,
 }
 
@@ -145,7 +145,8 @@ pub(crate) fn define(setup: Setup, copies: usize) -> Command {
 fn with_copies(features: &[(&str, &str)], copies: usize) -> String {
     let mut entries = String::new();
     for copy in 0..=copies {
-        // A condition, though always true, keeps every other copy from sharing the series of the served feature.
+        // A condition, though always true, keeps every other copy from sharing the series of the served
+        // feature.
         let condition = if copy % 2 == 1 { ", where = 'amount >= 0'" } else { "" };
         for (feature, aggregate) in features {
             let name = if copy == 0 { (*feature).to_owned() } else { copy_name(feature, copy) };

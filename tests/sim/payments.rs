@@ -1,4 +1,5 @@
-//! The map with rolling features, as a table from which both its schema file and the oracle's values are made.
+//! The map with rolling features, as a table from which both its schema file and the oracle's values are
+//! made.
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
@@ -9,7 +10,8 @@ use crate::grid;
 
 pub(crate) const MAP: &str = "payments";
 pub(crate) const LATENESS_MS: i64 = 300;
-/// The map with the newest payment of each card, the columns that it copies beside the time, its `silent_after` and `forget_after`.
+/// The map with the newest payment of each card, the columns that it copies beside the time, its
+/// `silent_after` and `forget_after`.
 pub(crate) const LATEST: &str = "cards";
 pub(crate) const COPIED: [&str; 4] = ["amount", "tip", "earlier", "risk"];
 pub(crate) const SILENT_AFTER_MS: i64 = 150;
@@ -156,7 +158,8 @@ pub(crate) fn features(stages: usize) -> impl Iterator<Item = &'static Feature> 
     STAGES.into_iter().take(stages).flatten()
 }
 
-/// Whether the map refuses an event from the future while it has so many stages. Otherwise it takes it as now.
+/// Whether the map refuses an event from the future while it has so many stages. Otherwise it takes it as
+/// now.
 pub(crate) fn refuses_future(stages: usize) -> bool {
     stages != 2
 }
@@ -166,7 +169,8 @@ pub(crate) fn stages(map: &Map) -> usize {
     STAGES.iter().filter(|stage| map.schema().unwrap().column(stage[0].name).is_some()).count()
 }
 
-/// The value of a column; none if it is null, or is yet to be added. A sequence is the number that has its elements as digits.
+/// The value of a column; none if it is null, or is yet to be added. A sequence is the number that has its
+/// elements as digits.
 pub(crate) fn number(row: RowRef<'_>, column: &str) -> Option<f64> {
     match row.value(row.schema().column(column)?) {
         Scalar::Vector(elements) => Some(of_digits(

@@ -1,4 +1,5 @@
-//! The entry processor and the update jobs of a simulated cluster. Like the model, the processor is a plain function here.
+//! The entry processor and the update jobs of a simulated cluster. Like the model, the processor is a plain
+//! function here.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The map with context, and the map that it looks up.
 //!
-//! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity has. So a sum of
-//! weights, written in base 4, says how often each event was counted.
+//! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity
+//! has. So a sum of weights, written in base 4, says how often each event was counted.
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
@@ -96,7 +96,8 @@ pub(crate) struct Purchase {
     pub(crate) device: Option<(i64, u32)>,
     pub(crate) customer: Option<i64>,
     pub(crate) is_fraud: bool,
-    /// The time of the label, which only history states. Unless the label is true, it was taken back a minute later.
+    /// The time of the label, which only history states. Unless the label is true, it was taken back a minute
+    /// later.
     pub(crate) fraud_at: Option<Timestamp>,
 }
 

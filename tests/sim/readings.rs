@@ -37,13 +37,15 @@ pub(crate) struct Reading {
     pub(crate) sensor: i64,
     pub(crate) amount: i64,
     pub(crate) time: Timestamp,
-    /// The offset of its record, and that of the last valid record before it with the same split and partition.
+    /// The offset of its record, and that of the last valid record before it with the same split and
+    /// partition.
     pub(crate) serial: u64,
     pub(crate) previous: u64,
 }
 
 impl Reading {
-    /// One of the few rows that a split writes at present. All have the same time, so each event counts all earlier ones.
+    /// One of the few rows that a split writes at present. All have the same time, so each event counts all
+    /// earlier ones.
     pub(crate) fn any(dice: &mut Dice, split: usize, now_us: u64, time: Timestamp) -> Self {
         Reading {
             id: (split as u64 * ROWS + dice.below(ROWS)) as i64,
@@ -55,8 +57,8 @@ impl Reading {
         }
     }
 
-    /// The same under a key that no row has, and with values that cannot be stored: a rolling map refuses its time, and the model
-    /// its amount.
+    /// The same under a key that no row has, and with values that cannot be stored: a rolling map refuses its
+    /// time, and the model its amount.
     pub(crate) fn spoiled(self) -> Self {
         Reading { id: -1 - self.id, amount: -1, time: Timestamp(self.time.0 + 86_400_000), ..self }
     }
@@ -114,9 +116,10 @@ pub(crate) fn support() -> ConnectorSupport {
     ConnectorSupport { is_enabled: true, features: vec!["kafka".into(), "postgres".into()] }
 }
 
-/// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record may be refused while
-/// later ones are being scored. With windows of another entity, the records take turns. A quarter of the sources read a table, and
-/// mirror it in a state map. Tables of events have a [workload of their own](crate::orders).
+/// The map, its binding and its connectors. Without rolling features the binding is strict, so that a record
+/// may be refused while later ones are being scored. With windows of another entity, the records take turns.
+/// A quarter of the sources read a table, and mirror it in a state map. Tables of events have a
+/// [workload of their own](crate::orders).
 pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     let percentile = dice.below(100);
     let reads_table = percentile % 4 == 3;

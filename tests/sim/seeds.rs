@@ -9,7 +9,8 @@ use super::caught::caught;
 use super::cluster::{Plan, Seen, Trace, Trouble, World};
 use super::{clock, floors};
 
-/// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to few of them.
+/// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to
+/// few of them.
 fn fewest_operations(plan: &Plan) -> u64 {
     if plan.origin { 500 } else { 2_000 }
 }

@@ -1,7 +1,8 @@
-//! A seed that fails is cut down: to as few troubles as it takes to fail in the same way, in a storm as short.
+//! A seed that fails is cut down: to as few troubles as it takes to fail in the same way, in a storm as
+//! short.
 //!
-//! Troubles are left out by Zeller's delta debugging. To leave one out changes what is left to chance in all that follows,
-//! so each attempt is made with a few throws of that.
+//! Troubles are left out by Zeller's delta debugging. To leave one out changes what is left to chance in all
+//! that follows, so each attempt is made with a few throws of that.
 
 use super::arguments::Arguments;
 use super::cluster::{Plan, Trouble};

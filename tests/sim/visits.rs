@@ -1,4 +1,5 @@
-//! The map whose entities are erased. Each visit has an address of its own, which `first` and `last` copy wherever they can.
+//! The map whose entities are erased. Each visit has an address of its own, which `first` and `last` copy
+//! wherever they can.
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_core::catalog::Command;

@@ -121,7 +121,8 @@ async fn a_node_learns_what_another_cannot_serve() {
     let is_whole = |grid: &Grid| -> Vec<bool> {
         let catalog = grid.catalog();
         let held = catalog.configurations().iter();
-        // A sole holder needs a lease of the control leader: one may be left if the cluster saw a node fail before the next died.
+        // A sole holder needs a lease of the control leader: one may be left if the cluster saw a node fail
+        // before the next died.
         let is_whole = |in_sync: &[Replica]| {
             in_sync.len() > 1 && in_sync.iter().all(|replica| left.contains(&replica.node))
         };
@@ -142,7 +143,8 @@ async fn writes_that_wait_for_a_backup_are_answered_when_the_majority_is_lost() 
     cluster.kill(1);
     cluster.kill(2);
 
-    // The node still has its leases, so it appends the writes to its own partitions, and can never commit them.
+    // The node still has its leases, so it appends the writes to its own partitions, and can never commit
+    // them.
     let rows: Vec<Value> = (0..ROWS).map(|id| json!({"id": id, "amount": 2.0, "country": "DE"})).collect();
     let batch = Value::from(rows).to_string();
     let paths: Vec<String> = (0..20).map(|id| format!("/v1/maps/payments/rows/{id}")).collect();

@@ -1,5 +1,5 @@
-//! The slowest end-to-end tests: they wait for a node's timers, restart every node in turn, or fill a node's memory.
-//! `cargo test` leaves them out, and `.ci/run` runs them:
+//! The slowest end-to-end tests: they wait for a node's timers, restart every node in turn, or fill a node's
+//! memory. `cargo test` leaves them out, and `.ci/run` runs them:
 //!
 //! `cargo test --test slow`
 

@@ -1,4 +1,5 @@
-//! A subscription never goes silent: it reports a partition that nobody can read, and leaves a node that is cut off.
+//! A subscription never goes silent: it reports a partition that nobody can read, and leaves a node that is
+//! cut off.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -45,7 +46,8 @@ async fn a_partition_without_a_living_copy_is_reported_while_the_others_go_on() 
     let mut subscription = map.subscribe(Subscribe::default()).await.unwrap();
     assert_eq!(soon(subscription.next()).await.unwrap().kind, EventKind::SnapshotEnd);
 
-    // After the loss of the leader, the node might be marked as down so late that the others count as cut off.
+    // After the loss of the leader, the node might be marked as down so late that the others count as cut
+    // off.
     let grid = cluster.grid(0).clone();
     let victim = if grid.leader() == Some(cluster.grid(2).me()) { 1 } else { 2 };
     let gone = Some(cluster.grid(victim).me());

@@ -62,7 +62,8 @@ fn card(id: i64) -> i64 {
     fastrand::Rng::with_seed(id.unsigned_abs()).i64(0..CARDS)
 }
 
-/// A payment at a whole minute, so that many share their time. Every fifth is late, and some of those are too late.
+/// A payment at a whole minute, so that many share their time. Every fifth is late, and some of those are too
+/// late.
 fn payment(id: i64, start: Timestamp, random: &mut fastrand::Rng) -> (Timestamp, Value) {
     let delay = if random.u8(0..5) == 0 { random.i64(1..90) } else { 0 };
     let time = Timestamp(start.0 + (id.min(DAY) - delay) * MINUTE_MS);
@@ -111,7 +112,8 @@ async fn nothing_differs_after_a_day_with_late_events_backdated_labels_and_a_kil
         soon(map.put(id, &row)).await.unwrap();
         times.push(time);
 
-        // A chargeback is reported after 100 minutes, with a time of 80 minutes before. Every third is taken back.
+        // A chargeback is reported after 100 minutes, with a time of 80 minutes before. Every third is taken
+        // back.
         if id >= 100 && id % 10 == 0 {
             let at = Timestamp(times[id as usize - 100].0 + 20 * MINUTE_MS);
             update(&map, id - 100, &format!("SET is_fraud = true, is_fraud_at = TIMESTAMP '{at}'")).await;

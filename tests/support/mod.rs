@@ -1,4 +1,5 @@
-//! The helpers that several test targets share. A target includes this module, and imports the helpers that it uses.
+//! The helpers that several test targets share. A target includes this module, and imports the helpers that
+//! it uses.
 
 #![allow(dead_code, reason = "each test target uses only a part of the helpers")]
 

@@ -25,7 +25,8 @@ pub(crate) fn payment(card: i64, time: Timestamp) -> Value {
     json!({ "card": card, "time": time.to_string(), "amount": 2.0 })
 }
 
-/// Payments with windows of their merchants and of a label. No read is missed, and every reply waits for its delivery.
+/// Payments with windows of their merchants and of a label. No read is missed, and every reply waits for its
+/// delivery.
 pub(crate) const WITH_CONTEXT: &str = r#"format = 1
 map = "payments"
 key = { name = "id", type = "i64", affinity = "card" }

@@ -9,8 +9,8 @@ use std::{
 /// Below the ephemeral ports, so that the system gives none of them to another socket.
 const PORTS: Range<u32> = 10_000..30_000;
 
-/// A loopback address that is free for TCP and UDP, and that no other test of this process gets. A node at the address of another
-/// test's killed node would be dialled by that node's peers, and join their cluster.
+/// A loopback address that is free for TCP and UDP, and that no other test of this process gets. A node at
+/// the address of another test's killed node would be dialled by that node's peers, and join their cluster.
 pub(crate) fn free_address() -> String {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     // Concurrent processes begin far apart.

@@ -53,7 +53,8 @@ pub(crate) struct SmallNode {
 impl SmallNode {
     pub(crate) async fn start() -> Self {
         let workers = ("EMBERGRID_NODE__WORKERS", "2");
-        // Otherwise the peak includes the memory that was freed within a second, and so depends on the speed of the machine.
+        // Otherwise the peak includes the memory that was freed within a second, and so depends on the speed
+        // of the machine.
         let purge = ("MIMALLOC_PURGE_DELAY", "0");
         let limit = Node::start_with(&[], &[workers]).running.peak_bytes() + SPARE_BYTES;
         let node =
@@ -84,7 +85,8 @@ impl SmallNode {
         small
     }
 
-    /// An HTTP/2 connection. With a small window, answers stay in the node and not in the buffers of the kernel.
+    /// An HTTP/2 connection. With a small window, answers stay in the node and not in the buffers of the
+    /// kernel.
     pub(crate) async fn connect(&self, window_bytes: u32) -> Channel {
         let endpoint = Channel::from_shared(format!("http://{}", self.node.address)).unwrap();
         endpoint.initial_stream_window_size(window_bytes).connect().await.unwrap()
@@ -132,14 +134,16 @@ impl SmallNode {
         panic!("the memory of `{owner}` does not come to that");
     }
 
-    /// The node takes a new row that is too long for the free allowance, and has never been far beyond its limit.
+    /// The node takes a new row that is too long for the free allowance, and has never been far beyond its
+    /// limit.
     pub(crate) async fn assert_healthy(&self, after: &str) {
         let peak = self.node.running.peak_bytes() >> 20;
         let limit = self.limit >> 20;
         assert!(peak <= limit + limit / 2, "{after}: a node of {limit} MiB has taken {peak} MiB");
         let orders = self.client.map("orders").await.unwrap();
 
-        // The node measures its memory at intervals. A measurement at the peak leaves it full until the next one.
+        // The node measures its memory at intervals. A measurement at the peak leaves it full until the next
+        // one.
         let mut waits = 0..100;
         while let Err(error) = orders.set_raw(1, vec![0; 70_000].into()).await {
             let is_full = error.message.contains("has reached its memory limit");

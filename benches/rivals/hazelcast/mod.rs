@@ -1,6 +1,7 @@
 //! Hazelcast from its Maven jars: members on loopback, and clients in Java. It needs `mvn` and a JDK 17.
 //!
-//! Every `.java` file of this directory is compiled, and is on the class path of the members and of the clients.
+//! Every `.java` file of this directory is compiled, and is on the class path of the members and of the
+//! clients.
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -21,8 +21,9 @@ pub struct BindingRevisions {
 
 /// Adds a candidate revision that serves no row, and is compared on live writes.
 ///
-/// It takes either `model` or `file`, and the grant `predict` for a model that the binding does not name. With the grant `rules` in
-/// place of `admin`, the file may differ only in `rules`, `otherwise` and `fallback`.
+/// It takes either `model` or `file`, and the grant `predict` for a model that the binding does not name.
+/// With the grant `rules` in place of `admin`, the file may differ only in `rules`, `otherwise` and
+/// `fallback`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Shadow {
@@ -32,7 +33,8 @@ pub struct Shadow {
     pub model: Option<String>,
     /// The text of a binding file.
     pub file: Option<String>,
-    /// Acts only if this is the stable revision, so that the candidate cannot undo a change that came between.
+    /// Acts only if this is the stable revision, so that the candidate cannot undo a change that came
+    /// between.
     pub revision: Option<u32>,
 }
 
@@ -45,8 +47,8 @@ pub struct Canary {
     /// From 0 to 100, with at most two decimals.
     #[schemars(with = "f64")]
     pub percent: Percent,
-    /// The column that names the entity, which takes the grant `read`. By default it stays: at first the affinity, or else the
-    /// key.
+    /// The column that names the entity, which takes the grant `read`. By default it stays: at first the
+    /// affinity, or else the key.
     pub by: Option<String>,
     /// Acts only if this revision is the candidate.
     pub revision: Option<u32>,
@@ -103,17 +105,18 @@ pub struct Compare {
     pub since: Option<String>,
 }
 
-/// Starts a job that compares a candidate with what was served on stored rows, and judges both by a label. It changes no row.
+/// Starts a job that compares a candidate with what was served on stored rows, and judges both by a label. It
+/// changes no row.
 ///
-/// Without `model` and `file`, it tests the binding's candidate, or else its stable revision. `BacktestReport` has the result. The
-/// grant `read` is enough to see and control one's own backtests.
+/// Without `model` and `file`, it tests the binding's candidate, or else its stable revision.
+/// `BacktestReport` has the result. The grant `read` is enough to see and control one's own backtests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Backtest {
     /// The binding's name.
     pub binding: String,
-    /// Tests the stable revision with this model instead: `name@version` or `name@alias`. Another model takes the grant
-    /// `predict`.
+    /// Tests the stable revision with this model instead: `name@version` or `name@alias`. Another model takes
+    /// the grant `predict`.
     pub model: Option<String>,
     /// Tests this text of a binding file instead.
     pub file: Option<String>,
@@ -139,8 +142,8 @@ pub struct Backtest {
 
 /// The report of a backtest. It waits while the job is running.
 ///
-/// It is `invalid` if no row was left to compare or the label is null in every row, and a `conflict` if the binding changed meanwhile,
-/// or the job is paused or cancelled.
+/// It is `invalid` if no row was left to compare or the label is null in every row, and a `conflict` if the
+/// binding changed meanwhile, or the job is paused or cancelled.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BacktestReport {
@@ -184,7 +187,8 @@ pub struct SetDriftReference {
     pub candidate: bool,
 }
 
-/// Writes NaN and the infinities as texts, which a node refuses. JSON would make them null, which means the default.
+/// Writes NaN and the infinities as texts, which a node refuses. JSON would make them null, which means the
+/// default.
 fn keep_non_finite<S: Serializer>(number: &Option<f64>, serializer: S) -> Result<S::Ok, S::Error> {
     match number {
         Some(number) if !number.is_finite() => serializer.collect_str(number),

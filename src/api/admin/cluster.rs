@@ -55,7 +55,8 @@ pub struct ResetLost {
     pub unavailable: bool,
 }
 
-/// Ends the divergence of partitions from returned copies with more writes, by discarding the writes of one side.
+/// Ends the divergence of partitions from returned copies with more writes, by discarding the writes of one
+/// side.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resolve {
@@ -70,7 +71,8 @@ pub struct AffectedPartitions {
     pub partitions: u32,
 }
 
-/// Sets partition time back to cluster time. If no majority of clocks agrees, the answering node's clock is used.
+/// Sets partition time back to cluster time. If no majority of clocks agrees, the answering node's clock is
+/// used.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetTime {}

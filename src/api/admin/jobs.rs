@@ -48,7 +48,8 @@ pub struct StartBackfill {
 pub struct StartRebuild {
     /// The map's name.
     pub map: String,
-    /// An `entity` in the schema, such as `merchant`. By default all, or the affinity column if there are `values`.
+    /// An `entity` in the schema, such as `merchant`. By default all, or the affinity column if there are
+    /// `values`.
     pub entity: Option<String>,
     /// Up to 1,000 values of that entity, as text: integers in decimal, and bytes in base64. All by default.
     #[serde(default)]
@@ -61,13 +62,15 @@ pub struct StartRebuild {
     pub expected: Option<MapIdentity>,
 }
 
-/// Starts a job that compares served features and live window states with recomputed ones. It changes nothing.
+/// Starts a job that compares served features and live window states with recomputed ones. It changes
+/// nothing.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartVerification {
     /// The map's name.
     pub map: String,
-    /// The share of the entities to compare, above 0 and up to 1. By default the map's `rolling.verify.sample`, or else all.
+    /// The share of the entities to compare, above 0 and up to 1. By default the map's
+    /// `rolling.verify.sample`, or else all.
     pub sample: Option<f64>,
     /// Fails if the name has passed to another map than this one.
     #[schemars(skip)]
@@ -84,7 +87,8 @@ pub struct StartUpdate {
     pub map: String,
     /// `SET column = expression, ..`
     pub update: Option<String>,
-    /// `name@alias`, `name@1`, or `name` for the highest version. The job keeps the version that it starts with.
+    /// `name@alias`, `name@1`, or `name` for the highest version. The job keeps the version that it starts
+    /// with.
     pub processor: Option<String>,
     /// The processor's argument.
     #[schemars(with = "Option<serde_json::Value>")]
@@ -98,15 +102,17 @@ pub struct StartUpdate {
     /// Selects all rows.
     #[serde(default)]
     pub all: bool,
-    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the
-    /// context behind it. Only for state maps.
+    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the
+    /// scores and the context behind it. Only for state maps.
     #[serde(default)]
     pub decide_again: bool,
-    /// Corrects events: the update may change their fixed columns, and marks them in `__corrected`. They keep their features, scores
-    /// and decisions. If the job reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
+    /// Corrects events: the update may change their fixed columns, and marks them in `__corrected`. They keep
+    /// their features, scores and decisions. If the job reports `uncounted_rows`, start a rebuild afterwards.
+    /// Only for event maps.
     #[serde(default)]
     pub correct: bool,
-    /// A random number that makes the call idempotent: a repeat returns the first job, while the cluster remembers that.
+    /// A random number that makes the call idempotent: a repeat returns the first job, while the cluster
+    /// remembers that.
     #[schemars(skip)]
     pub request_id: Option<u64>,
     /// Fails if the name has passed to another map than this one.
@@ -114,7 +120,8 @@ pub struct StartUpdate {
     pub expected: Option<MapIdentity>,
 }
 
-/// Starts a job that erases entities: their rows and windows, their values in the windows and rows of others, and then the log.
+/// Starts a job that erases entities: their rows and windows, their values in the windows and rows of others,
+/// and then the log.
 ///
 /// It takes up to 1,000 values, of which it records only hashes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -124,7 +131,8 @@ pub struct StartErasure {
     pub map: String,
     /// The entities, as text: integers in decimal, and bytes in base64.
     pub values: Vec<String>,
-    /// The kind of the entities: an `entity` of the map's windows or, in a map without windows, a column. By default the affinity column, or else the key.
+    /// The kind of the entities: an `entity` of the map's windows or, in a map without windows, a column. By
+    /// default the affinity column, or else the key.
     pub entity: Option<String>,
     /// Entities of other kinds, such as `{"email": ["ida@example.org"]}`.
     #[serde(default)]

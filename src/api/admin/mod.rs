@@ -1,8 +1,8 @@
 //! Administrative calls: all requests that are neither about rows nor streams of files.
 //!
-//! A call is a request struct and a row of the table in `table.rs`. Its gRPC and HTTP forms, its OpenAPI description, the check of
-//! its grants, its audit record and the retries of clients follow from those. The doc comments of requests and replies become the
-//! reference, so they are written for users.
+//! A call is a request struct and a row of the table in `table.rs`. Its gRPC and HTTP forms, its OpenAPI
+//! description, the check of its grants, its audit record and the retries of clients follow from those. The
+//! doc comments of requests and replies become the reference, so they are written for users.
 
 mod bindings;
 mod cluster;
@@ -78,7 +78,8 @@ impl CallInfo {
     }
 }
 
-/// The effect of a call. It decides whether a client repeats the call when the outcome is unknown, and whether a success is audited.
+/// The effect of a call. It decides whether a client repeats the call when the outcome is unknown, and
+/// whether a success is audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// No change: repeated, and not audited.

@@ -7,8 +7,8 @@ use crate::resource::{Applied, Resource, Source, Target};
 
 /// Creates or changes the resources that documents declare: all of them, or none. It never deletes one.
 ///
-/// An error in a document is `invalid`, with file and line. A resource that does not fit the cluster is `not_found` or a
-/// `conflict`.
+/// An error in a document is `invalid`, with file and line. A resource that does not fit the cluster is
+/// `not_found` or a `conflict`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Apply {
@@ -20,8 +20,8 @@ pub struct Apply {
     /// Fails with a conflict if one of the resources exists.
     #[serde(default)]
     pub create_only: bool,
-    /// Accepts a change after which a binding cannot be rolled back or another model version fills a vector column, and a
-    /// source that reads records again although they may then count twice in rolling features.
+    /// Accepts a change after which a binding cannot be rolled back or another model version fills a vector
+    /// column, and a source that reads records again although they may then count twice in rolling features.
     #[serde(default)]
     pub force: bool,
     /// The one resource that the documents must define.
@@ -132,7 +132,8 @@ impl Apply {
         Apply { documents: vec![Source { place: place.to_owned(), text: text.into() }], ..Apply::default() }
     }
 
-    /// Requires the document to define one resource of this kind. With a `name`, the document may be the spec alone.
+    /// Requires the document to define one resource of this kind. With a `name`, the document may be the spec
+    /// alone.
     pub fn defining(self, kind: &str, name: Option<&str>) -> Self {
         Apply { target: Some(Target::new(kind, name)), ..self }
     }

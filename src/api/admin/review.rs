@@ -8,7 +8,8 @@ use embergrid_base::row::Parameter;
 
 /// Sets a label of one stored row, unless somebody else has changed it meanwhile.
 ///
-/// It is a compare-and-set: a label that is neither `previous` nor `value` is a `conflict`. Scores and decisions stay as they are.
+/// It is a compare-and-set: a label that is neither `previous` nor `value` is a `conflict`. Scores and
+/// decisions stay as they are.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetLabel {
@@ -32,7 +33,8 @@ pub struct SetLabel {
 pub struct Labelled {
     /// False if it had that value already.
     pub changed: bool,
-    /// The row's name in the audit log, which has no keys: the first 16 hexadecimal digits of the BLAKE3 hash of `key`.
+    /// The row's name in the audit log, which has no keys: the first 16 hexadecimal digits of the BLAKE3 hash
+    /// of `key`.
     pub row_hash: String,
 }
 

@@ -46,7 +46,8 @@ pub struct GetAudit {
 
 /// The CA certificates with which clients verify the nodes.
 ///
-/// Trust them only if nobody else can have answered. A node with its operator's own certificate answers `conflict`.
+/// Trust them only if nobody else can have answered. A node with its operator's own certificate answers
+/// `conflict`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListAuthorities {}

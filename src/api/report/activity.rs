@@ -21,13 +21,13 @@ pub struct SecondOfTraffic {
     pub writes: u64,
     /// Successful reads of single rows.
     pub reads: u64,
-    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Conflicts, such as a failed condition, do
-    /// not count, nor do calls that reach no node.
+    /// Attempts at an operation that a node has refused, or has forwarded without a reply. Conflicts, such as
+    /// a failed condition, do not count, nor do calls that reach no node.
     pub errors: u64,
     /// Rows that bindings have scored.
     pub scores: u64,
-    /// The 99th percentile of the time that a primary took for a client's write, in microseconds, estimated from the buckets of
-    /// `embergrid_operation_duration_seconds`; null without writes.
+    /// The 99th percentile of the time that a primary took for a client's write, in microseconds, estimated
+    /// from the buckets of `embergrid_operation_duration_seconds`; null without writes.
     pub write_p99_us: Option<f64>,
     /// Whether a node is not counted: it is left out, or has started since.
     pub partial: bool,
@@ -57,7 +57,8 @@ pub struct NodeAuditLine {
 pub struct AuditLine {
     /// The time at which it was written, in RFC 3339.
     pub at: String,
-    /// Null if the cluster had no users, or the client had no valid token. `(cluster)` or `(data directory)` if no client asked.
+    /// Null if the cluster had no users, or the client had no valid token. `(cluster)` or `(data directory)`
+    /// if no client asked.
     pub user: Option<String>,
     /// The client's address.
     pub from: Option<String>,

@@ -35,7 +35,8 @@ pub struct Comparison {
     pub binding: String,
     /// The live writes, or the stored rows that were selected: `skipped + baseline.failed + compared`.
     pub rows: u64,
-    /// The rows that the shadow has had no time for, and those that cannot be judged, for the reasons in `warnings`.
+    /// The rows that the shadow has had no time for, and those that cannot be judged, for the reasons in
+    /// `warnings`.
     pub skipped: u64,
     /// The rows on which the baseline works.
     pub compared: u64,
@@ -70,7 +71,8 @@ pub struct ComparedSide {
     pub revision: Option<u32>,
     /// The model, as `name@version`; null for what was served, and for rules alone.
     pub model: Option<String>,
-    /// The rows with an error or a score that is not finite. A row on which both sides fail counts for the baseline.
+    /// The rows with an error or a score that is not finite. A row on which both sides fail counts for the
+    /// baseline.
     pub failed: u64,
     /// The error of one of them.
     pub error: Option<String>,
@@ -113,7 +115,8 @@ pub struct DecisionPair {
     pub candidate: String,
     /// The number of rows.
     pub rows: u64,
-    /// Their sum of the column that a backtest names, with each value rounded to six decimals. Nulls, NaN and infinities count as 0.
+    /// Their sum of the column that a backtest names, with each value rounded to six decimals. Nulls, NaN and
+    /// infinities count as 0.
     pub sum: Option<f64>,
 }
 

@@ -23,14 +23,16 @@ pub struct DriftReport {
     pub variables: Vec<VariableDrift>,
     /// The outcomes, rules and labels, whichever revision has served the rows. Empty for a candidate.
     pub shares: Vec<ShareDrift>,
-    /// The features and rules that are periodic functions of time, such as the weekday. They have no PSI, KS or fold change.
+    /// The features and rules that are periodic functions of time, such as the weekday. They have no PSI, KS
+    /// or fold change.
     pub time_only: Vec<String>,
     /// The reasons why figures are missing or incomplete, one sentence each.
     pub warnings: Vec<String>,
 }
 
 impl DriftReport {
-    /// The variables and shares whose PSI or fold change is above the threshold of the alert, each as `outcome decline`.
+    /// The variables and shares whose PSI or fold change is above the threshold of the alert, each as
+    /// `outcome decline`.
     pub fn drifted(&self) -> Vec<String> {
         let variables = self.variables.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
         let shares = self.shares.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
@@ -53,9 +55,11 @@ pub struct VariableDrift {
     pub kind: VariableKind,
     /// The population stability index over `bins`, with half a row added to each.
     pub psi: Option<f64>,
-    /// The Kolmogorov-Smirnov statistic of the values that are not null, at the reference's percentiles or finer. Null for categories.
+    /// The Kolmogorov-Smirnov statistic of the values that are not null, at the reference's percentiles or
+    /// finer. Null for categories.
     pub ks: Option<f64>,
-    /// The largest factor by which the share of a value or range has grown or shrunk; 1 if all changes are insignificant or of few rows.
+    /// The largest factor by which the share of a value or range has grown or shrunk; 1 if all changes are
+    /// insignificant or of few rows.
     pub fold_change: Option<f64>,
     /// That value or range.
     pub changed: Option<ChangedRange>,
@@ -65,7 +69,8 @@ pub struct VariableDrift {
     pub recent_null_ratio: Option<f64>,
     /// That share in the reference.
     pub reference_null_ratio: f64,
-    /// The share of rows with a category that the reference lacks. Null for numbers, and above 10,000 categories.
+    /// The share of rows with a category that the reference lacks. Null for numbers, and above 10,000
+    /// categories.
     pub unseen_ratio: Option<f64>,
     /// The bins that have rows on either side: null, then deciles in ascending order, or categories.
     pub bins: Vec<DriftBin>,
@@ -89,7 +94,8 @@ pub struct ShareDrift {
     pub name: String,
     /// Which of these it is.
     pub kind: VariableKind,
-    /// The share of rows that have it. For a label on live writes: the labels of the last 8 days, per row of these days.
+    /// The share of rows that have it. For a label on live writes: the labels of the last 8 days, per row of
+    /// these days.
     pub share: Option<f64>,
     /// That share in the reference that was set, or else in the days before.
     pub reference_share: Option<f64>,

@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What an erasure has done, and what it cannot reach. Its job is done when no node has the erased data in its log any more.
+/// What an erasure has done, and what it cannot reach. Its job is done when no node has the erased data in
+/// its log any more.
 ///
 /// Without the grant `read` on the map, it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -38,11 +38,13 @@ pub struct ScoredBy {
     pub revision: u32,
     /// The score column.
     pub column: String,
-    /// Whether inputs of the row's decision have changed since it was made, as by an update job. The row still gives this score.
+    /// Whether inputs of the row's decision have changed since it was made, as by an update job. The row
+    /// still gives this score.
     pub inputs_changed: bool,
 }
 
-/// The explanation of one row. `base` and `contributions` add up to its margin or to its score, depending on the unit.
+/// The explanation of one row. `base` and `contributions` add up to its margin or to its score, depending on
+/// the unit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowExplanation {
     /// The model's score for the row.
@@ -73,7 +75,8 @@ pub enum Method {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ExplanationUnit")]
 pub enum Unit {
-    /// The value before the link function: the log-odds of a binary classifier, the prediction of a plain regressor.
+    /// The value before the link function: the log-odds of a binary classifier, the prediction of a plain
+    /// regressor.
     Margin,
     /// The score itself.
     Score,

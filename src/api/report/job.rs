@@ -21,7 +21,8 @@ pub struct Job {
     /// The user who has started it, even if removed since; absent if the cluster had no users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_by: Option<String>,
-    /// The user whose grants it runs with, who has started or last resumed it; absent if there was none, or it was removed.
+    /// The user whose grants it runs with, who has started or last resumed it; absent if there was none, or
+    /// it was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The binding of a scoring job or a backtest; empty for other jobs.
@@ -32,7 +33,8 @@ pub struct Job {
     /// The added columns that a backfill computes; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
-    /// The stage of a job that has several, such as `seed`, then `replay`. Each counts the rows from 0. Absent for other jobs.
+    /// The stage of a job that has several, such as `seed`, then `replay`. Each counts the rows from 0.
+    /// Absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
     /// Whether a backfill replaces the windows of all rows; absent if not.
@@ -63,7 +65,8 @@ pub struct Job {
     /// The report of an erasure; absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasure: Option<Erasure>,
-    /// The report of a verification, which is complete once the job is done. Absent for other jobs, and without the grant `read`.
+    /// The report of a verification, which is complete once the job is done. Absent for other jobs, and
+    /// without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
     /// The SQL condition that selects the rows; null for all rows.
@@ -77,18 +80,18 @@ pub struct Job {
     pub done: Option<u64>,
     /// Rows that could not be processed.
     pub refused: Option<u64>,
-    /// Selected rows that keep their scores, because a decision rests on them. They are not in `total`. Absent if there are none, and
-    /// without the grant `read`.
+    /// Selected rows that keep their scores, because a decision rests on them. They are not in `total`.
+    /// Absent if there are none, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for_decisions: Option<u64>,
-    /// Rows in which a correction has changed a value that windows have counted. Live windows keep the old value until a rebuild.
-    /// Absent if there are none, and without the grant `read`.
+    /// Rows in which a correction has changed a value that windows have counted. Live windows keep the old
+    /// value until a rebuild. Absent if there are none, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncounted_rows: Option<u64>,
     /// Running time, excluding pauses.
     pub seconds: f64,
-    /// The reason for the state `failed`, the error that has paused or stalls it, the source that a backfill waits for, or why the
-    /// counts of a cancelled update are incomplete.
+    /// The reason for the state `failed`, the error that has paused or stalls it, the source that a backfill
+    /// waits for, or why the counts of a cancelled update are incomplete.
     pub reason: Option<String>,
     /// The error of the first refused row.
     pub refusal: Option<String>,
@@ -135,8 +138,8 @@ pub enum JobState {
     Done,
     /// It was cancelled. Scores that it has stored stay.
     Cancelled,
-    /// Its binding or its map was changed or deleted, or it is a backfill or an update that has refused every row, or it must not
-    /// recompute. Scores that it has stored stay.
+    /// Its binding or its map was changed or deleted, or it is a backfill or an update that has refused every
+    /// row, or it must not recompute. Scores that it has stored stay.
     Failed,
 }
 

@@ -1,4 +1,5 @@
-//! Reports about the cluster, its jobs and its models, as all interfaces return them. Their doc comments become the OpenAPI description.
+//! Reports about the cluster, its jobs and its models, as all interfaces return them. Their doc comments
+//! become the OpenAPI description.
 
 pub mod activity;
 pub mod comparison;

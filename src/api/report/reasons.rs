@@ -15,7 +15,8 @@ pub struct StoredReasons {
     /// The method, which determines the unit of the contributions; absent with an `error`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<Method>,
-    /// The largest adverse contributions, strongest first: positive ones, or negative ones if low scores are adverse.
+    /// The largest adverse contributions, strongest first: positive ones, or negative ones if low scores are
+    /// adverse.
     pub reasons: Vec<Reason>,
     /// Why the row cannot be explained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,7 +24,8 @@ pub struct StoredReasons {
 }
 
 impl StoredReasons {
-    /// The JSON of stored reasons without the values of the features, which an error may quote too; none if it is no such JSON.
+    /// The JSON of stored reasons without the values of the features, which an error may quote too; none if
+    /// it is no such JSON.
     #[inline]
     pub fn without_values(json: &str) -> Option<String> {
         let mut stored: StoredReasons = serde_json::from_str(json).ok()?;

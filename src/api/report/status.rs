@@ -48,8 +48,8 @@ pub struct ClusterStatus {
     pub backlog: Option<Backlog>,
 }
 
-/// The committed events that wait for their delivery to the windows of other entities. Partitions whose primaries do not answer
-/// are left out.
+/// The committed events that wait for their delivery to the windows of other entities. Partitions whose
+/// primaries do not answer are left out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Backlog {
     /// The number of events.
@@ -78,7 +78,8 @@ pub struct NodeStatus {
     pub voter: bool,
     /// The version of its release, such as `0.1.0`.
     pub release: String,
-    /// `up`, `draining`, `drained` (safe to stop), `restarting`, `disk_fault`, `link_fault`, `down` or `left` (stopped after a drain).
+    /// `up`, `draining`, `drained` (safe to stop), `restarting`, `disk_fault`, `link_fault`, `down` or `left`
+    /// (stopped after a drain).
     pub state: String,
     /// The address for clients.
     pub addr: String,
@@ -161,8 +162,8 @@ pub struct PartitionSummary {
     pub each: Vec<PartitionStatus>,
 }
 
-/// A partition. Nodes are given by name, or by id if the name is ambiguous. `position`, `rows`, `differs` and `replicas` are
-/// null if the primary does not answer.
+/// A partition. Nodes are given by name, or by id if the name is ambiguous. `position`, `rows`, `differs` and
+/// `replicas` are null if the primary does not answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PartitionStatus {
     /// The partition's number.
@@ -215,7 +216,8 @@ pub struct MapUsage {
     pub map: String,
     /// Bytes of rows, excluding their backups.
     pub bytes: u64,
-    /// Window states of entities: one for the rolling features, and one for each section of windows that counts the entity.
+    /// Window states of entities: one for the rolling features, and one for each section of windows that
+    /// counts the entity.
     pub entities: u64,
     /// Bytes of those window states.
     pub window_state_bytes: u64,

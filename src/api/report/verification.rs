@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct Verification {
     /// The share of the entities that were compared.
     pub sample: f64,
-    /// The map's `rolling.verify.max_share`: the share of a feature's values that may differ without an alert.
+    /// The map's `rolling.verify.max_share`: the share of a feature's values that may differ without an
+    /// alert.
     pub max_share: f64,
     /// The names of the features that differ in a greater share, in the check `rows` or `states`.
     pub failed: Vec<String>,
@@ -35,7 +36,8 @@ pub struct VerifiedFeature {
     pub differing: u64,
     /// `differing` divided by `compared`; 0 if none was compared.
     pub share: f64,
-    /// The number of compared values that are unequal within the precision of folded events. They do not count as differing.
+    /// The number of compared values that are unequal within the precision of folded events. They do not
+    /// count as differing.
     pub approximate: u64,
     /// The number of values that were not compared, because the served or the recomputed one is missing.
     pub skipped: u64,
@@ -51,8 +53,8 @@ pub enum Check {
     Rows,
     /// The live window states of all entities, against a rebuild.
     States,
-    /// The stored windows of other entities, against a replay. They may differ for events that were in flight together, and raise
-    /// no alert.
+    /// The stored windows of other entities, against a replay. They may differ for events that were in flight
+    /// together, and raise no alert.
     Context,
 }
 

@@ -21,17 +21,21 @@ const MAX_KEPT: u32 = 1_000;
 pub struct BackupSpec {
     /// A connection with `serves = "backups"`.
     pub connection: String,
-    /// The directory in that connection which gets a subdirectory for each backup. By default it has the name of this resource.
+    /// The directory in that connection which gets a subdirectory for each backup. By default it has the name
+    /// of this resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The interval, from `1s` to `365d`. Backups begin at its multiples in UTC: with `6h` at 00:00, 06:00 and so on.
+    /// The interval, from `1s` to `365d`. Backups begin at its multiples in UTC: with `6h` at 00:00, 06:00
+    /// and so on.
     pub every: String,
     /// A time of day in UTC, as `02:30`, from which the intervals count instead of midnight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// The number of complete backups to keep, from 1 to 1,000. Older ones are deleted when a new one is complete.
+    /// The number of complete backups to keep, from 1 to 1,000. Older ones are deleted when a new one is
+    /// complete.
     pub keep: u32,
-    /// Whether no backup is taken. A restore sets it, so that a copy of a cluster does not write among the backups of the original.
+    /// Whether no backup is taken. A restore sets it, so that a copy of a cluster does not write among the
+    /// backups of the original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
 }
@@ -54,7 +58,8 @@ pub struct BackupStatus {
     pub age_s: Option<u64>,
     /// The size of the last complete backup.
     pub bytes: Option<u64>,
-    /// The time at which the next one is due, which is in the past while it runs or fails; null if the schedule is paused.
+    /// The time at which the next one is due, which is in the past while it runs or fails; null if the
+    /// schedule is paused.
     pub next_at: Option<String>,
     /// The error of the last attempt, if that has failed. It is tried again.
     pub error: Option<String>,

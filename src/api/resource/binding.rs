@@ -24,22 +24,23 @@ use embergrid_base::types::{Document, Error, Result, check_name, shown_name};
 /// The longest scoring deadline, in milliseconds.
 pub const MAX_DEADLINE_MS: u64 = 60_000;
 
-/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row. Rules may
-/// turn them into a decision.
+/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row.
+/// Rules may turn them into a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BindingSpec {
     /// The map that it scores.
     pub map: String,
-    /// The model: `name@alias` follows the alias, `name@1` stays with that version. A binding with a decision needs none.
+    /// The model: `name@alias` follows the alias, `name@1` stays with that version. A binding with a decision
+    /// needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub model: Option<ModelReference>,
     /// Whether a write waits for its score.
     #[serde(default)]
     pub mode: Mode,
-    /// The time that a write allows for its score: 1 to 60,000 milliseconds. If it reads the scores of other bindings, this
-    /// is added to their time.
+    /// The time that a write allows for its score: 1 to 60,000 milliseconds. If it reads the scores of other
+    /// bindings, this is added to their time.
     #[serde(default = "default_deadline_ms")]
     pub deadline_ms: u64,
     /// The treatment of a write whose score is late.
@@ -48,12 +49,12 @@ pub struct BindingSpec {
     /// The treatment of NaN in a feature.
     #[serde(default)]
     pub nan: Nan,
-    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name. It may read the scores
-    /// of the map's other bindings, without a cycle.
+    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same
+    /// name. It may read the scores of the map's other bindings, without a cycle.
     #[serde(default)]
     pub features: BTreeMap<String, String>,
-    /// The output element for each score column, such as `probabilities.malignant` or `prediction`; for a column of the type
-    /// `vector<f32,N>`, a whole output such as `embedding`. A model needs at least one.
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`; for a
+    /// column of the type `vector<f32,N>`, a whole output such as `embedding`. A model needs at least one.
     #[serde(default)]
     pub outputs: BTreeMap<String, String>,
     /// The rules that decide each write.
@@ -80,13 +81,14 @@ impl Spec for BindingSpec {
 /// The version and the outputs that a binding uses now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BindingStatus {
-    /// The number of its present definition, from 1. Every change of the spec or of the model's version makes a new one.
+    /// The number of its present definition, from 1. Every change of the spec or of the model's version makes
+    /// a new one.
     pub revision: u32,
     /// The version that `model` refers to; absent without a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_version: Option<u32>,
-    /// The value that each score column holds. A position such as `probabilities[0]` stands for the class that it had when it was
-    /// first applied.
+    /// The value that each score column holds. A position such as `probabilities[0]` stands for the class
+    /// that it had when it was first applied.
     pub outputs: BTreeMap<String, String>,
     /// The revision that is tried beside this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,7 +104,8 @@ impl BindingFile {
         parse_one(place, text, Self::checked)
     }
 
-    /// As [`parse`](Self::parse), but a file with the binding `name` may also have maps and other bindings, which are not read.
+    /// As [`parse`](Self::parse), but a file with the binding `name` may also have maps and other bindings,
+    /// which are not read.
     pub fn pick(place: &str, text: &str, name: &str) -> Result<Self> {
         let document = Document::new(place, text)?;
         let declared = declarations(&document, &[Syntax::of::<MapSpec>(), Syntax::of::<BindingSpec>()], None);

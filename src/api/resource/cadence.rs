@@ -17,7 +17,8 @@ pub struct Cadence {
 }
 
 impl Cadence {
-    /// Parses the values of `every` and `at`. Errors name these keys after `prefix`, which is the path of their table.
+    /// Parses the values of `every` and `at`. Errors name these keys after `prefix`, which is the path of
+    /// their table.
     pub(super) fn parse(prefix: &str, every: &str, at: Option<&str>) -> Checked<Cadence> {
         let every_key = format!("{prefix}every");
         let every_ms = duration::parse(every, 365).map_err(SpecError::at(&every_key))?;
@@ -35,9 +36,11 @@ impl Cadence {
         Ok(Cadence { every_ms, offset_ms: offset_ms.unwrap_or(0) })
     }
 
-    /// The time at which the next run is due, if the last one began at `last`. Times that were missed give one run, not one each.
+    /// The time at which the next run is due, if the last one began at `last`. Times that were missed give
+    /// one run, not one each.
     ///
-    /// None if `last` is more than an interval ahead of `now`: a clock that was far ahead must not suspend the schedule until then.
+    /// None if `last` is more than an interval ahead of `now`: a clock that was far ahead must not suspend
+    /// the schedule until then.
     pub fn due_after(self, last: Timestamp, now: Timestamp) -> Option<Timestamp> {
         if last.0 > now.0.saturating_add(self.every_ms) {
             return None;

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Declaration, Spec};
 
-/// An external system that sources read from, and that sinks or backups write to. Only a connection names hosts, directories and secrets.
+/// An external system that sources read from, and that sinks or backups write to. Only a connection names
+/// hosts, directories and secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ConnectionSpec {
@@ -27,7 +28,8 @@ impl Spec for ConnectionSpec {
     const KIND: &'static str = "connection";
     type Status = ConnectionStatus;
 
-    /// Reads `type` first, then the other keys. Serde buffers the table of a tagged enum, and its errors lose their lines.
+    /// Reads `type` first, then the other keys. Serde buffers the table of a tagged enum, and its errors lose
+    /// their lines.
     fn from_declaration(declaration: &Declaration<'_>) -> embergrid_base::types::Result<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
@@ -98,7 +100,8 @@ pub struct FilesConnection {
     /// The kinds of connectors that may use it.
     #[serde(default)]
     pub serves: Serves,
-    /// The only directories that its connectors may use, with all that is below them, as relative paths. All by default.
+    /// The only directories that its connectors may use, with all that is below them, as relative paths. All
+    /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths: Option<Vec<String>>,
 }
@@ -220,7 +223,8 @@ pub struct MqttConnection {
     /// The kinds of connectors that may use it.
     #[serde(default)]
     pub serves: Serves,
-    /// The only topic filters that its sources may use. One that ends in `#` allows all that begin like it. All by default.
+    /// The only topic filters that its sources may use. One that ends in `#` allows all that begin like it.
+    /// All by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<String>>,
 }
@@ -241,7 +245,8 @@ pub struct PostgresConnection {
     /// Its password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
-    /// Whether to connect with TLS. The server's certificate and name are verified, as with `sslmode=verify-full`.
+    /// Whether to connect with TLS. The server's certificate and name are verified, as with
+    /// `sslmode=verify-full`.
     #[serde(default)]
     pub tls: bool,
     /// The PEM certificates to trust instead of the system's.
@@ -256,7 +261,8 @@ pub struct PostgresConnection {
     /// The kinds of connectors that may use it.
     #[serde(default)]
     pub serves: Serves,
-    /// The only tables that its connectors may use, spelled as in their `table`. A name that ends in `*` is a prefix within one schema. All by default.
+    /// The only tables that its connectors may use, spelled as in their `table`. A name that ends in `*` is a
+    /// prefix within one schema. All by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<String>>,
 }
@@ -292,7 +298,8 @@ pub struct S3Connection {
     /// The kinds of connectors that may use it.
     #[serde(default)]
     pub serves: Serves,
-    /// The only directories that its connectors may use, with all that is below them, as relative paths. All by default.
+    /// The only directories that its connectors may use, with all that is below them, as relative paths. All
+    /// by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paths: Option<Vec<String>>,
 }

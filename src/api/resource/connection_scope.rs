@@ -1,4 +1,5 @@
-//! The scope of a connection: the kinds of connectors that it serves, and its allow-list of tables, topics or paths.
+//! The scope of a connection: the kinds of connectors that it serves, and its allow-list of tables, topics or
+//! paths.
 
 use std::path::Path;
 

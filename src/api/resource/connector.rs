@@ -8,7 +8,8 @@ use super::{
     warning::{Warning, WarningKind},
 };
 
-/// The status of a source or a sink. Counts are the sums of the nodes that are up, each since the node started.
+/// The status of a source or a sink. Counts are the sums of the nodes that are up, each since the node
+/// started.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectorStatus {
     /// Its state.

@@ -1,6 +1,8 @@
-//! Validation of connections, sources and sinks: each spec by itself, and a connector against the type of its connection.
+//! Validation of connections, sources and sinks: each spec by itself, and a connector against the type of its
+//! connection.
 //!
-//! An error never quotes a host, a URL or the name of a secret, where a password may have been written by mistake.
+//! An error never quotes a host, a URL or the name of a secret, where a password may have been written by
+//! mistake.
 
 use super::{
     SpecError,
@@ -196,7 +198,8 @@ fn check_url(key: &str, url: Option<&str>) -> Checked<()> {
 }
 
 impl SourceSpec {
-    /// Checks everything that depends on neither the connection nor the map. The catalog checks its expressions.
+    /// Checks everything that depends on neither the connection nor the map. The catalog checks its
+    /// expressions.
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
         let is = |encoding| self.encoding == Some(encoding);
@@ -345,7 +348,8 @@ fn is_checkpoint_table(table: &str) -> bool {
     matches!(table.rsplit('.').next(), Some("embergrid_sinks" | "embergrid_sink_marks"))
 }
 
-/// Whether it is `embergrid_CLUSTER_ID`, of any cluster. For Kafka, names collide if they differ only in `.` and `_`.
+/// Whether it is `embergrid_CLUSTER_ID`, of any cluster. For Kafka, names collide if they differ only in `.`
+/// and `_`.
 fn is_checkpoint_topic(topic: &str) -> bool {
     let is_cluster = |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     matches!(Vec::from_iter(topic.split(['_', '.']))[..], ["embergrid", cluster, _] if is_cluster(cluster))

@@ -23,19 +23,20 @@ use embergrid_base::{
     types::{Error, Result, check_expression_length, check_name, shown_name},
 };
 
-/// The values that a write reads from other partitions before it is scored. It has at most 16 sections, windows and lookups
-/// together.
+/// The values that a write reads from other partitions before it is scored. It has at most 16 sections,
+/// windows and lookups together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ContextSpec {
-    /// The longest wait of a write for its reads, and again for the delivery of its events: 1 to 600,000 milliseconds. A read that
-    /// takes longer gives nulls.
+    /// The longest wait of a write for its reads, and again for the delivery of its events: 1 to 600,000
+    /// milliseconds. A read that takes longer gives nulls.
     #[serde(default = "default_deadline_ms")]
     pub deadline_ms: u32,
     /// Aggregates over the events of other entities. They take `time`, `lateness` and `keep` from `rolling`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<WindowsSpec>,
-    /// Columns of other maps. A lookup that is left out is retired: stored rows keep its values, and new rows have null.
+    /// Columns of other maps. A lookup that is left out is retired: stored rows keep its values, and new rows
+    /// have null.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lookups: Vec<LookupSpec>,
 }
@@ -48,16 +49,17 @@ fn default_deadline_ms() -> u32 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WindowsSpec {
-    /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is null is no event.
+    /// The entity: a column or an SQL expression that gives text, an integer or bytes. A row for which it is
+    /// null is no event.
     pub entity: String,
-    /// The entity whose windows a row reads: a column or an SQL expression of the same type, by default `entity`. With
-    /// `entity = "receiver"` and `read_by = "sender"`, a transfer gets what its sender has received. A row for which it is null
-    /// has null features.
+    /// The entity whose windows a row reads: a column or an SQL expression of the same type, by default
+    /// `entity`. With `entity = "receiver"` and `read_by = "sender"`, a transfer gets what its sender has
+    /// received. A row for which it is null has null features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_by: Option<String>,
-    /// A label of the type `bool`: the event is the label turning true, and counts until the label is taken back. By default it
-    /// is the creation of the row. With it, features may read labels and their times, as they were at that event. They cannot
-    /// use `min`, `max`, `first`, `quantile`, `sequence` or `half_life`.
+    /// A label of the type `bool`: the event is the label turning true, and counts until the label is taken
+    /// back. By default it is the creation of the row. With it, features may read labels and their times, as
+    /// they were at that event. They cannot use `min`, `max`, `first`, `quantile`, `sequence` or `half_life`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
     /// The features, at most 128 over all sections. One that is left out is retired.
@@ -88,7 +90,8 @@ pub struct LookupSpec {
 pub struct ComputedSpec {
     /// The name.
     pub name: String,
-    /// An SQL expression over written, rolling, context and other computed columns. If it fails on a row, the value is null.
+    /// An SQL expression over written, rolling, context and other computed columns. If it fails on a row, the
+    /// value is null.
     pub expr: String,
 }
 
@@ -126,7 +129,8 @@ impl ComputedSpec {
     }
 }
 
-/// Checks the context and the computed columns of the map `name`, except for their expressions and the maps that they look up.
+/// Checks the context and the computed columns of the map `name`, except for their expressions and the maps
+/// that they look up.
 pub(super) fn check(
     name: &str,
     spec: &MapSpec,
@@ -156,7 +160,8 @@ pub(super) fn check(
     Ok(checker.enrichment)
 }
 
-/// Builds an [`Enrichment`]. It checks each limit before it copies anything, because a spec is checked before the caller's grants.
+/// Builds an [`Enrichment`]. It checks each limit before it copies anything, because a spec is checked before
+/// the caller's grants.
 struct Checker<'a> {
     map: &'a str,
     schema: &'a Schema,

@@ -40,7 +40,8 @@ pub struct DecisionSpec {
 pub struct RuleSpec {
     /// Its name, unique within the binding.
     pub name: String,
-    /// A SQL condition over the row's columns and the scores of the map's `sync` bindings. It may not read labels.
+    /// A SQL condition over the row's columns and the scores of the map's `sync` bindings. It may not read
+    /// labels.
     pub when: String,
     /// The outcome: any text of 1 to 256 bytes.
     pub then: String,

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::{Json, tree::Tree};
 use embergrid_base::types::Result;
 
-/// The values that only `before` has, as `- path = value`, then those that only `after` has, as `+ path = value`.
+/// The values that only `before` has, as `- path = value`, then those that only `after` has, as
+/// `+ path = value`.
 ///
 /// Arrays are compared as sets: an element is written as `path[] = value`.
 pub fn diff(before: Option<&Json>, after: &Json) -> Result<Vec<String>> {

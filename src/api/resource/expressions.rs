@@ -1,8 +1,10 @@
-//! The expressions in specs. They read the rows of a map, so defining or seeing one takes the grant `read` on it.
+//! The expressions in specs. They read the rows of a map, so defining or seeing one takes the grant `read` on
+//! it.
 
 use super::{binding::BindingSpec, feature::FeatureSpec, map::MapSpec, sink::SinkSpec};
 
-/// The placeholder for an expression. It is not valid SQL, so that applying a spec without its expressions fails.
+/// The placeholder for an expression. It is not valid SQL, so that applying a spec without its expressions
+/// fails.
 const WITHHELD: &str = "<withheld>";
 
 fn withhold<'a>(expressions: impl IntoIterator<Item = &'a mut String>) -> bool {
@@ -35,8 +37,8 @@ impl MapSpec {
 }
 
 impl BindingSpec {
-    /// Replaces its features with a placeholder, and removes its rules and `[reasons]`, whose names would also teach evasion. Returns
-    /// whether it had any.
+    /// Replaces its features with a placeholder, and removes its rules and `[reasons]`, whose names would
+    /// also teach evasion. Returns whether it had any.
     pub fn withhold_expressions(&mut self) -> bool {
         self.decision.iter_mut().for_each(|decision| decision.rules.clear());
         let had_reasons = self.reasons.take().is_some();

@@ -29,7 +29,8 @@ pub struct FeatureSpec {
     /// For `sequence`: the number of events, at most `keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub n: Option<i64>,
-    /// For `sequence`: the value that fills the front if the window has fewer than `n` events. Without it, such a sequence is null.
+    /// For `sequence`: the value that fills the front if the window has fewer than `n` events. Without it,
+    /// such a sequence is null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<f64>")]
     pub pad: Option<Finite>,
@@ -37,7 +38,8 @@ pub struct FeatureSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<f64>")]
     pub q: Option<Finite>,
-    /// For `count`, `sum` and `mean`: the age at which an event has half its weight, such as `10m`. By default all weigh the same.
+    /// For `count`, `sum` and `mean`: the age at which an event has half its weight, such as `10m`. By
+    /// default all weigh the same.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub half_life: Option<String>,
     /// The SQL condition that selects events. By default all count.
@@ -102,7 +104,8 @@ impl FeatureSpec {
         of.iter_mut().chain(&mut self.condition)
     }
 
-    /// Adds one feature for each window. `keep` is the map's, and `what` names the `features` in the error for too many.
+    /// Adds one feature for each window. `keep` is the map's, and `what` names the `features` in the error
+    /// for too many.
     pub(super) fn expand(
         &self,
         schema: &Schema,

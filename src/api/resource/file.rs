@@ -3,8 +3,10 @@
 //! A document is TOML or JSON, in one of three forms:
 //!
 //! - tables `[KIND.NAME]`, each holding a spec;
-//! - the JSON of a [`Resource`](super::Resource), or a list of them under `resources`, as get and list return it;
-//! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in the [`Target`].
+//! - the JSON of a [`Resource`](super::Resource), or a list of them under `resources`, as get and list return
+//!   it;
+//! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in
+//!   the [`Target`].
 
 use schemars::JsonSchema;
 use serde::{
@@ -34,7 +36,8 @@ pub struct Source {
     pub text: String,
 }
 
-/// The resource that a request names beside its document. The document may omit what the target says, and must not contradict it.
+/// The resource that a request names beside its document. The document may omit what the target says, and
+/// must not contradict it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Target {
@@ -106,7 +109,8 @@ pub struct Named<S> {
     pub spec: S,
 }
 
-/// Parses a document that declares exactly one resource of the kind `S`, and passes its name and spec to `check`.
+/// Parses a document that declares exactly one resource of the kind `S`, and passes its name and spec to
+/// `check`.
 pub(super) fn parse_one<S: Spec, T>(
     place: &str,
     text: &str,
@@ -179,7 +183,8 @@ impl Declaration<'_> {
     }
 }
 
-/// The resources that a document declares; exactly one if there is a `target`. `kinds` is in dependency order.
+/// The resources that a document declares; exactly one if there is a `target`. `kinds` is in dependency
+/// order.
 ///
 /// # Errors
 ///
@@ -329,7 +334,8 @@ impl<'a> Parser<'a, '_> {
         Ok(match target {
             Some(target) if value(&target.kind).is_some_and(DeValue::is_table) => None,
             Some(target) => Some(self.syntax(&target.kind, 0)?),
-            // The last one that matches, because a spec names its dependencies: a binding has the key `map` too.
+            // The last one that matches, because a spec names its dependencies: a binding has the key `map`
+            // too.
             None => {
                 let is_named =
                     |syntax: &&Syntax| syntax.name_key.and_then(value).is_some_and(DeValue::is_str);

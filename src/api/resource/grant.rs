@@ -17,11 +17,13 @@ pub enum Grant {
     All,
     /// `read:MAPS`: reads rows.
     Read(NamePattern),
-    /// `write:MAPS`: writes and removes rows. Without `read` it learns no more of a row than whether it was there to be removed.
+    /// `write:MAPS`: writes and removes rows. Without `read` it learns no more of a row than whether it was
+    /// there to be removed.
     Write(NamePattern),
     /// `label:MAPS`: sets the labels of stored rows, one at a time, and no other column.
     Label(NamePattern),
-    /// `rules:MAPS`: with `read`, tries other rules in a shadow, starts their guarded rollout, and rolls them back.
+    /// `rules:MAPS`: with `read`, tries other rules in a shadow, starts their guarded rollout, and rolls them
+    /// back.
     Rules(NamePattern),
     /// `admin:MAPS`: creates and drops maps, binds models to them, runs jobs on them.
     Admin(NamePattern),
@@ -29,7 +31,8 @@ pub enum Grant {
     Predict(NamePattern),
     /// `deploy:MODELS`: deploys, tries and removes models, and moves their aliases.
     Deploy(NamePattern),
-    /// `code:PROCESSORS`: deploys and removes entry processors, and moves their aliases. Their code runs on the rows of their callers.
+    /// `code:PROCESSORS`: deploys and removes entry processors, and moves their aliases. Their code runs on
+    /// the rows of their callers.
     Code(NamePattern),
     /// `connect:CONNECTIONS`: defines sources and sinks that use these connections.
     Connect(NamePattern),

@@ -8,7 +8,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use embergrid_base::types::{Error, Result};
 
-/// A JSON object as text. Unlike a `serde_json::Value`, it keeps fields in the order of the struct that produced it.
+/// A JSON object as text. Unlike a `serde_json::Value`, it keeps fields in the order of the struct that
+/// produced it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Json(Box<RawValue>);

@@ -13,8 +13,9 @@ use embergrid_base::{
     types::{Error, Result, check_name, shown_name},
 };
 
-/// A second map with one row for each entity, which has the values of its newest event. The grid creates and writes it, and clients
-/// only read it. It can gain columns and take another `silent_after` or `forget_after`. For any other change, delete that map first.
+/// A second map with one row for each entity, which has the values of its newest event. The grid creates and
+/// writes it, and clients only read it. It can gain columns and take another `silent_after` or
+/// `forget_after`. For any other change, delete that map first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LatestSpec {
@@ -23,7 +24,8 @@ pub struct LatestSpec {
     /// The columns, features and scores that it copies. It always has the event time.
     #[serde(default)]
     pub columns: Vec<String>,
-    /// Adds the column `silent`: true after so long without an event, such as `5m`, and false again with the next one.
+    /// Adds the column `silent`: true after so long without an event, such as `5m`, and false again with the
+    /// next one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_after: Option<String>,
     /// An entity's row expires after so long without an event, such as `30d`. By default it never does.

@@ -24,9 +24,10 @@ use embergrid_base::{
 
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
-/// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features, windows, lookups and
-/// computed columns, a new or extended `rolling.latest`, and other values of `ttl`, `max_idle`, `max_memory`, `lateness`, `keep`, `future`, `verify`, `deadline_ms` and `static`. Any other change
-/// is a conflict.
+/// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features,
+/// windows, lookups and computed columns, a new or extended `rolling.latest`, and other values of `ttl`,
+/// `max_idle`, `max_memory`, `lateness`, `keep`, `future`, `verify`, `deadline_ms` and `static`. Any other
+/// change is a conflict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MapSpec {
@@ -36,22 +37,23 @@ pub struct MapSpec {
     /// The key. A plain map may omit it, and then takes keys of any type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<KeySpec>,
-    /// Whether the rows are events, which are written once: later writes change only their labels. A map with `rolling` always
-    /// holds events. By default any other map holds state, which every write replaces. Converting a map that has rows needs `force`.
+    /// Whether the rows are events, which are written once: later writes change only their labels. A map with
+    /// `rolling` always holds events. By default any other map holds state, which every write replaces.
+    /// Converting a map that has rows needs `force`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub events: bool,
     /// The columns that clients write. A map without any is a set of keys, such as a block list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<ColumnSpec>,
-    /// The columns that the grid computes from other columns, at most 128. One that is left out is retired: stored rows keep its
-    /// values, and new rows have null.
+    /// The columns that the grid computes from other columns, at most 128. One that is left out is retired:
+    /// stored rows keep its values, and new rows have null.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub computed: Vec<ComputedSpec>,
     /// The columns that bindings write. One that is left out stays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scores: Vec<ScoreSpec>,
-    /// The limit of the map's rows and window states in the whole cluster, without backups, such as `2 GiB`. Each node enforces
-    /// the share of the partitions that it leads. By default there is no limit.
+    /// The limit of the map's rows and window states in the whole cluster, without backups, such as `2 GiB`.
+    /// Each node enforces the share of the partitions that it leads. By default there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_memory: Option<String>,
     /// The treatment of a write at a node's memory limit, or at `max_memory`.
@@ -110,7 +112,8 @@ pub struct KeySpec {
     /// A column that is part of the key: rows with the same value there share a partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<String>,
-    /// Whether rows are indexed by `affinity`, so that a query finds those of one value without a scan. By default they are not.
+    /// Whether rows are indexed by `affinity`, so that a query finds those of one value without a scan. By
+    /// default they are not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub index: bool,
 }
@@ -128,9 +131,9 @@ pub struct ColumnSpec {
     /// Whether a row may have null here. By default it may not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nullable: bool,
-    /// Whether its value becomes known after the row was scored. A label is nullable, and only windows with `on` may
-    /// read it. One of the type `bool` adds the columns `NAME_at`, the time of its latest change, and `NAME_changes`,
-    /// the times of all changes once it has been taken back.
+    /// Whether its value becomes known after the row was scored. A label is nullable, and only windows with
+    /// `on` may read it. One of the type `bool` adds the columns `NAME_at`, the time of its latest change,
+    /// and `NAME_changes`, the times of all changes once it has been taken back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub label: bool,
     /// The least number that clients may write.
@@ -156,13 +159,14 @@ pub struct ScoreSpec {
 /// The parts of a map that its spec does not list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MapStatus {
-    /// The type of each column that rolling features, context and computed columns add, retired ones included.
+    /// The type of each column that rolling features, context and computed columns add, retired ones
+    /// included.
     #[schemars(with = "BTreeMap<String, String>")]
     pub rolling_columns: BTreeMap<String, Kind>,
     /// The bindings that score the map.
     pub bindings: Vec<String>,
-    /// A token that changes with the key, the columns and the event time, and when the map is created again. An HTTP request with
-    /// the header `If-Map-Layout` is executed only while the map has that layout.
+    /// A token that changes with the key, the columns and the event time, and when the map is created again.
+    /// An HTTP request with the header `If-Map-Layout` is executed only while the map has that layout.
     pub layout: String,
     /// Identifies the map. A map that is created again under its name, or in another cluster, has another.
     pub uid: String,
@@ -174,7 +178,8 @@ impl MapSpec {
         parse_one(place, text, |name, spec: MapSpec| spec.check(name))
     }
 
-    /// The spec of a map with these settings. Derived columns and the times of labels are left out, and so is all that is retired.
+    /// The spec of a map with these settings. Derived columns and the times of labels are left out, and so is
+    /// all that is retired.
     pub fn of(file: &MapFile) -> MapSpec {
         let columns = || file.schema.iter().flat_map(Schema::columns);
         let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
@@ -218,7 +223,8 @@ impl MapSpec {
         }
     }
 
-    /// Checks everything but expressions and the maps that are looked up, and returns the definition of the map `name`.
+    /// Checks everything but expressions and the maps that are looked up, and returns the definition of the
+    /// map `name`.
     pub fn check(&self, name: &str) -> Checked<MapFile> {
         if let Some(key) = &self.key {
             check_letters("key", &key.name)?;

@@ -1,8 +1,9 @@
 //! Resources: the objects that users define, such as maps and bindings.
 //!
-//! A [`Resource`] has a kind, a name, a spec (what the user declares) and a status (what the cluster reports). Each kind has one
-//! serde struct for its [`Spec`] and one for its status. Files, JSON, the OpenAPI description and the reference page are derived
-//! from those structs, so their doc comments are written for users.
+//! A [`Resource`] has a kind, a name, a spec (what the user declares) and a status (what the cluster
+//! reports). Each kind has one serde struct for its [`Spec`] and one for its status. Files, JSON, the OpenAPI
+//! description and the reference page are derived from those structs, so their doc comments are written for
+//! users.
 
 mod applied;
 pub mod backup;
@@ -52,7 +53,8 @@ use embergrid_base::types::Result;
 pub trait Spec: Serialize + DeserializeOwned + JsonSchema {
     /// The name of the kind, as in `[KIND.NAME]`.
     const KIND: &'static str;
-    /// The key that holds the name in a shorthand file, which is the spec of one resource. `None` if the kind has no such files.
+    /// The key that holds the name in a shorthand file, which is the spec of one resource. `None` if the kind
+    /// has no such files.
     const NAME_KEY: Option<&'static str> = None;
     /// Hints for common mistakes, each after a part of the parser's error for it.
     const HINTS: &'static [(&'static str, &'static str)] = &[];

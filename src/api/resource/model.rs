@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::Spec;
 use embergrid_base::types::{Error, Result, Timestamp, check_name};
 
-/// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the model.
+/// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the
+/// model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelSpec {
-    /// The version that each alias refers to. Bindings follow their alias. An alias that is left out stays as it is.
+    /// The version that each alias refers to. Bindings follow their alias. An alias that is left out stays as
+    /// it is.
     #[serde(default)]
     pub aliases: BTreeMap<String, u32>,
 }
@@ -51,9 +53,11 @@ pub struct VersionStatus {
     pub backend: Option<String>,
     /// The settings of its tokenizer, image decoder, pooling and activation. Absent if its manifest has none.
     pub processing: Option<String>,
-    /// The backend and executor on the node that was asked, or why it cannot run there. Absent in the result of an apply.
+    /// The backend and executor on the node that was asked, or why it cannot run there. Absent in the result
+    /// of an apply.
     pub execution: Option<String>,
-    /// A `deadline_ms` for bindings that fits its cost on the node that was asked. Absent until it has run there, and in the result of an apply.
+    /// A `deadline_ms` for bindings that fits its cost on the node that was asked. Absent until it has run
+    /// there, and in the result of an apply.
     pub suggested_deadline_ms: Option<u64>,
     /// The size of the model file.
     pub bytes: u64,
@@ -155,7 +159,8 @@ pub struct OutputStatus {
     pub elements: Vec<String>,
     /// The name that bindings may use in every format: `probabilities`, `prediction` or `label`.
     pub standard_name: Option<String>,
-    /// The classes, if it has probabilities. With two classes and one element, that is the probability of the second.
+    /// The classes, if it has probabilities. With two classes and one element, that is the probability of the
+    /// second.
     pub classes: Vec<String>,
 }
 

@@ -13,7 +13,8 @@ pub const MAX_MODULE_BYTES: usize = 2 << 20;
 /// The longest argument of a processor and the longest value that it returns, in bytes of JSON.
 pub const MAX_VALUE_BYTES: usize = 64 << 10;
 
-/// The aliases of an entry processor. Its versions are uploaded by `embergrid processor deploy`, which also creates the processor.
+/// The aliases of an entry processor. Its versions are uploaded by `embergrid processor deploy`, which also
+/// creates the processor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessorSpec {

@@ -24,20 +24,25 @@ const MAX_ENTRIES: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProviderSpec {
-    /// The URL in the claim `iss` of its tokens, character for character. It needs `https`, except on the node's own machine.
+    /// The URL in the claim `iss` of its tokens, character for character. It needs `https`, except on the
+    /// node's own machine.
     pub issuer: String,
-    /// The id under which the console is registered there: as a public client, with the console's URL as its redirect URI.
+    /// The id under which the console is registered there: as a public client, with the console's URL as its
+    /// redirect URI.
     pub client_id: String,
-    /// The values of the claim `aud` that are accepted beside `client_id`, such as that of the access tokens of applications.
+    /// The values of the claim `aud` that are accepted beside `client_id`, such as that of the access tokens
+    /// of applications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub audiences: Vec<String>,
-    /// The scopes that the console asks for beside `openid`; `email` by default. Some providers send groups only with `groups`.
+    /// The scopes that the console asks for beside `openid`; `email` by default. Some providers send groups
+    /// only with `groups`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scopes: Option<Vec<String>>,
     /// The claim that names a user in the audit log; `email` by default. If a token lacks it, `sub` does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name_claim: Option<String>,
-    /// The claim that lists a user's groups; `groups` by default. Dots lead into objects, as in `realm_access.roles`.
+    /// The claim that lists a user's groups; `groups` by default. Dots lead into objects, as in
+    /// `realm_access.roles`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups_claim: Option<String>,
     /// The PEM certificates to trust beside the system's.
@@ -118,7 +123,8 @@ impl ProviderSpec {
     }
 }
 
-/// Whether nobody on the network can read or change a request to a URL: it has `https`, or leads to the same machine.
+/// Whether nobody on the network can read or change a request to a URL: it has `https`, or leads to the same
+/// machine.
 pub fn is_protected_url(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     let authority = rest.split(['/', '?']).next().unwrap_or_default();

@@ -20,7 +20,8 @@ const MAX_GROUP_BYTES: usize = 256;
 pub struct ReasonsSpec {
     /// The score column for the reasons, of type `str`. It holds JSON.
     pub column: String,
-    /// A SQL condition that selects the rows to explain, evaluated when the score is stored. It may not read labels.
+    /// A SQL condition that selects the rows to explain, evaluated when the score is stored. It may not read
+    /// labels.
     pub when: String,
     /// The most reasons of a row: 1 to 32.
     #[serde(default = "default_top")]
@@ -28,7 +29,8 @@ pub struct ReasonsSpec {
     /// The score column to explain; needed only if the binding has several of a float type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
-    /// The scores that need a reason. By default it follows from `when` and the rules, in which an outcome such as `approve` is not adverse.
+    /// The scores that need a reason. By default it follows from `when` and the rules, in which an outcome
+    /// such as `approve` is not adverse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adverse: Option<Adverse>,
     /// Features whose contributions add up to one reason, by the text of that reason.

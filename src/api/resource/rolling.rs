@@ -23,7 +23,8 @@ pub struct RollingSpec {
     /// An event that is older than its entity's newest by more than this gets no features.
     #[serde(default = "default_lateness")]
     pub lateness: String,
-    /// Windows over so many of an entity's newest events are exact. A quantile reads so many, and a sequence at most.
+    /// Windows over so many of an entity's newest events are exact. A quantile reads so many, and a sequence
+    /// at most.
     #[serde(default = "default_keep")]
     pub keep: i64,
     /// The treatment of an event from the future.

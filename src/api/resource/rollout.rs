@@ -20,11 +20,13 @@ pub const MAX_STEPS: usize = 32;
 const MIN_HOLD_MS: i64 = 1_000;
 const MAX_HOLD_DAYS: i64 = 30;
 
-/// The steps and the guards of `embergrid binding promote --guarded`. Limits other than `max_ratio` are shares of rows, from 0 to 1.
+/// The steps and the guards of `embergrid binding promote --guarded`. Limits other than `max_ratio` are
+/// shares of rows, from 0 to 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutSpec {
-    /// The percent of entities that the candidate serves in each step, ascending; 0 is shadow. The promotion follows the last.
+    /// The percent of entities that the candidate serves in each step, ascending; 0 is shadow. The promotion
+    /// follows the last.
     #[schemars(with = "Vec<f64>")]
     pub steps: Vec<Percent>,
     /// The least duration of a step: `1s` to `30d`.
@@ -46,7 +48,8 @@ pub struct RolloutSpec {
     /// The factor by which the share of each outcome may grow or shrink: above 1, and at most 1,000.
     #[schemars(with = "f64")]
     pub max_ratio: Ratio,
-    /// The outcomes that `max_ratio` does not apply to, such as one that the candidate introduces or abolishes.
+    /// The outcomes that `max_ratio` does not apply to, such as one that the candidate introduces or
+    /// abolishes.
     pub exempt: Vec<String>,
 }
 
@@ -256,7 +259,8 @@ pub enum RolloutAction {
     Canary {
         /// That part.
         percent: Percent,
-        /// The column that names the entity. By default it stays as it is: at first the affinity, or else the key.
+        /// The column that names the entity. By default it stays as it is: at first the affinity, or else the
+        /// key.
         by: Option<String>,
     },
     /// Makes the candidate the stable revision.
@@ -266,7 +270,8 @@ pub enum RolloutAction {
     },
     /// Drops the candidate, or else returns to the revision before the stable one.
     Rollback {
-        /// Whether it fails without a candidate. A revision number cannot ensure that: a promoted candidate keeps its number.
+        /// Whether it fails without a candidate. A revision number cannot ensure that: a promoted candidate
+        /// keeps its number.
         only_candidate: bool,
     },
 }

@@ -26,8 +26,9 @@ pub struct SinkSpec {
     /// Files and S3: the directory of the Parquet files, relative to that of the connection or to the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The columns that identify a row in the target. PostgreSQL: those of a unique index, which by default is inferred from the
-    /// table. Kafka: those of the record's key, by default the affinity or else the row's key.
+    /// The columns that identify a row in the target. PostgreSQL: those of a unique index, which by default
+    /// is inferred from the table. Kafka: those of the record's key, by default the affinity or else the
+    /// row's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Vec<String>>,
     /// Whether a new sink writes the present rows first.
@@ -65,7 +66,8 @@ impl SinkSpec {
         self.topic.as_deref().or(self.table.as_deref()).or(self.path.as_deref()).unwrap_or_default()
     }
 
-    /// The path of the Parquet file with this number. It has 20 digits, enough for any `u64`, so that names sort as numbers do.
+    /// The path of the Parquet file with this number. It has 20 digits, enough for any `u64`, so that names
+    /// sort as numbers do.
     pub fn file_path(&self, sequence: u64) -> String {
         format!("{}{sequence:020}.parquet", self.directory())
     }

@@ -25,8 +25,8 @@ pub struct SourceSpec {
     /// PostgreSQL: the table, as `name` or `schema.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
-    /// PostgreSQL: an existing publication that has the table. The source never changes it, and its role then needs only
-    /// `REPLICATION` and `SELECT`. By default the source keeps a publication of its own.
+    /// PostgreSQL: an existing publication that has the table. The source never changes it, and its role then
+    /// needs only `REPLICATION` and `SELECT`. By default the source keeps a publication of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publication: Option<String>,
     /// Files and S3: a glob pattern, relative to the directory or the bucket.
@@ -35,7 +35,8 @@ pub struct SourceSpec {
     /// The encoding of the records: `json` by default. PostgreSQL has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
-    /// Kafka: the encoding of the records' keys. By default it is detected, and a key that is ambiguous is a dead letter.
+    /// Kafka: the encoding of the records' keys. By default it is detected, and a key that is ambiguous is a
+    /// dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_encoding: Option<KeyEncoding>,
     /// With `json` or `avro`: the records are changes of a table in this format, and not rows.
@@ -47,7 +48,8 @@ pub struct SourceSpec {
     /// With `csv`: the names of the fields. Files without it begin with a header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub header: Option<Vec<String>>,
-    /// With `protobuf`: the absolute path of a descriptor set (`protoc --include_imports -o`), under `connectors.roots` on every node.
+    /// With `protobuf`: the absolute path of a descriptor set (`protoc --include_imports -o`), under
+    /// `connectors.roots` on every node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub descriptor: Option<String>,
     /// With `protobuf`: the full name of the message.
@@ -56,43 +58,48 @@ pub struct SourceSpec {
     /// The effect of a record.
     #[serde(default)]
     pub write: WriteMode,
-    /// With `write = "update"`: the only columns that it sets. By default it sets every column whose field a record has.
+    /// With `write = "update"`: the only columns that it sets. By default it sets every column whose field a
+    /// record has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set: Option<Vec<String>>,
-    /// The start position of a new source: `earliest`, `latest`, or for Kafka a time such as `2027-01-31T08:00:00Z`.
+    /// The start position of a new source: `earliest`, `latest`, or for Kafka a time such as
+    /// `2027-01-31T08:00:00Z`.
     #[serde(default)]
     #[schemars(with = "String")]
     pub start: Start,
     /// A condition on the record, such as `type = 'payment'`. Other records are dropped and counted.
     #[serde(rename = "where", default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// An expression over the record for a column or the key, such as `total.value`, `@key.id` or `to_timestamp(seconds)`. Other
-    /// columns take the field of their own name, and other fields are ignored.
+    /// An expression over the record for a column or the key, such as `total.value`, `@key.id` or
+    /// `to_timestamp(seconds)`. Other columns take the field of their own name, and other fields are ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, String>,
     /// Kafka: the effect of a record without a value. With an `envelope` it is always a delete.
     #[serde(default)]
     pub tombstones: Tombstones,
-    /// In an event map: a `bool` label that turns true when the origin deletes the row. Without it, deletes are ignored there.
+    /// In an event map: a `bool` label that turns true when the origin deletes the row. Without it, deletes
+    /// are ignored there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_label: Option<String>,
-    /// Kafka, files and S3: the order in which a map with rolling features gets the events of several partitions or files.
+    /// Kafka, files and S3: the order in which a map with rolling features gets the events of several
+    /// partitions or files.
     #[serde(default)]
     pub order: Order,
-    /// With `order = "time"`: how long an event waits for earlier ones from partitions or files that are read to their end.
-    /// `100ms` by default, and at most `1d`.
+    /// With `order = "time"`: how long an event waits for earlier ones from partitions or files that are read
+    /// to their end. `100ms` by default, and at most `1d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_wait: Option<String>,
     /// The most records a second, in the whole cluster. It protects online writes from a backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rate: Option<u32>,
-    /// Writes old records as live events, which are scored and decided with the present lookups and windows of other entities.
-    /// Without it, the rows that a PostgreSQL table has already are loaded into an event map as history, and any other start in
-    /// the past is refused in a map with `[context]`.
+    /// Writes old records as live events, which are scored and decided with the present lookups and windows
+    /// of other entities. Without it, the rows that a PostgreSQL table has already are loaded into an event
+    /// map as history, and any other start in the past is refused in a map with `[context]`.
     #[serde(default)]
     pub live: bool,
-    /// PostgreSQL and Debezium: dates the true labels that a snapshot finds without a time. Each gets its row's event time plus this
-    /// delay, such as `7d`, but no later than the present. By default such a label is stored, and no window counts it.
+    /// PostgreSQL and Debezium: dates the true labels that a snapshot finds without a time. Each gets its
+    /// row's event time plus this delay, such as `7d`, but no later than the present. By default such a label
+    /// is stored, and no window counts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label_delay: Option<String>,
 }
@@ -190,7 +197,8 @@ pub enum WriteMode {
     /// It writes a whole row.
     #[default]
     Put,
-    /// It sets the columns that it has in an existing row, such as a label. Without that row it is a dead letter.
+    /// It sets the columns that it has in an existing row, such as a label. Without that row it is a dead
+    /// letter.
     Update,
 }
 
@@ -213,7 +221,8 @@ pub enum Order {
     /// One node merges the splits by event time.
     #[default]
     Time,
-    /// Each split is read by itself, and a topic by all nodes. Use it if all events of an entity are in one split.
+    /// Each split is read by itself, and a topic by all nodes. Use it if all events of an entity are in one
+    /// split.
     Split,
 }
 
@@ -231,8 +240,8 @@ pub enum Start {
 }
 
 impl Start {
-    /// Refuses a time that [is in the future](is_future): Kafka would answer with the end of the topic, and so with records
-    /// from before that time.
+    /// Refuses a time that [is in the future](is_future): Kafka would answer with the end of the topic, and
+    /// so with records from before that time.
     pub fn check_not_ahead(self, now: Timestamp) -> Result<()> {
         match self {
             Start::At(time) if is_future(time, now) => {

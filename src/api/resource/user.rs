@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Spec, grant::Grant};
 
-/// A person or an application that may use the cluster. The apply that creates it returns its access token, once. One user
-/// must have `all` or `operate`.
+/// A person or an application that may use the cluster. The apply that creates it returns its access token,
+/// once. One user must have `all` or `operate`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserSpec {
-    /// Each is `read:MAP`, `write:MAP`, `label:MAP`, `rules:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `code:PROCESSOR`, `connect:CONNECTION`, `operate`, `monitor` or `all`. A name that ends in `*`
-    /// is a prefix.
+    /// Each is `read:MAP`, `write:MAP`, `label:MAP`, `rules:MAP`, `admin:MAP`, `predict:MODEL`,
+    /// `deploy:MODEL`, `code:PROCESSOR`, `connect:CONNECTION`, `operate`, `monitor` or `all`. A name that
+    /// ends in `*` is a prefix.
     #[schemars(with = "Vec<String>")]
     pub grants: BTreeSet<Grant>,
 }
@@ -26,6 +27,7 @@ impl Spec for UserSpec {
 /// The state of a user's access tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserStatus {
-    /// The time until which the token before the last rotation stays valid, in RFC 3339; null if it has expired.
+    /// The time until which the token before the last rotation stays valid, in RFC 3339; null if it has
+    /// expired.
     pub previous_token_expires_at: Option<String>,
 }

@@ -16,7 +16,8 @@ use embergrid_base::{
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VerifySpec {
-    /// The interval, from `1s` to `365d`. The first job starts at once, and the others at its multiples in UTC. By default no job is scheduled.
+    /// The interval, from `1s` to `365d`. The first job starts at once, and the others at its multiples in
+    /// UTC. By default no job is scheduled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
     /// A time of day in UTC, as `02:30`, from which the intervals count instead of midnight.

@@ -1,7 +1,7 @@
 //! The schedule of a bulk write: which rows are sent together, and which are sent again.
 //!
-//! Rows with equal keys are never in flight together. The events of one entity are: each names the one before it, and the
-//! primary refuses one that has overtaken it (protocol rule 58). Such a row is sent again.
+//! Rows with equal keys are never in flight together. The events of one entity are: each names the one before
+//! it, and the primary refuses one that has overtaken it (protocol rule 58). Such a row is sent again.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -15,7 +15,8 @@ use crate::types::{Class, Error, Key, Precedence, Result};
 #[derive(Debug)]
 pub(super) struct Sequencer {
     last_token: u64,
-    /// The entities with an event that was given up after a transient error. Their later events must not overtake it.
+    /// The entities with an event that was given up after a transient error. Their later events must not
+    /// overtake it.
     stopped: HashMap<Vec<u8>, Class>,
 }
 
@@ -51,7 +52,8 @@ pub(super) struct BulkWrite<T> {
     outage: Option<Error>,
 }
 
-/// The entity of a row: its affinity, or else its key. Entities with the same `{tag}` share a placement hash, so that cannot identify them.
+/// The entity of a row: its affinity, or else its key. Entities with the same `{tag}` share a placement hash,
+/// so that cannot identify them.
 fn entity(key: &Key) -> &[u8] {
     key.affinity().unwrap_or(key.packed())
 }
@@ -88,7 +90,8 @@ impl<T> BulkWrite<T> {
         BulkWrite { keys, window, rest, answers, in_doubt, sequencer, outage: None }
     }
 
-    /// Begins a part with the rows of these keys; `order` has each index once. With a sequencer, the keys must have their affinities.
+    /// Begins a part with the rows of these keys; `order` has each index once. With a sequencer, the keys
+    /// must have their affinities.
     pub(super) fn begin(&mut self, keys: Vec<Key>, order: Vec<usize>) {
         self.answers = keys.iter().map(|_| None).collect();
         (self.keys, self.window, self.rest) = (keys, Vec::new(), order.into_iter());
@@ -116,8 +119,8 @@ impl<T> BulkWrite<T> {
         (!batch.is_empty()).then_some(batch)
     }
 
-    /// Takes the answer to an attempt, and returns whether it is that of its row. If it is not, or the attempt gets no answer,
-    /// the row is in a later batch again.
+    /// Takes the answer to an attempt, and returns whether it is that of its row. If it is not, or the
+    /// attempt gets no answer, the row is in a later batch again.
     pub(super) fn answer(&mut self, Attempt { row, precedence }: Attempt, answer: Result<T>) -> bool {
         match (&answer, &mut self.sequencer) {
             (Err(error), _) if error.class == Class::Conflict && precedence.after.is_some() => return false,

@@ -1,9 +1,10 @@
 //! PURE: a bulk load. Rows go in; batches and one [`LoadReport`] come out.
 //!
-//! It has two drivers: the SDK's `Loader`, which also serves the command line and Python, and the service's `Batch` for HTTP and
-//! gRPC. A driver
+//! It has two drivers: the SDK's `Loader`, which also serves the command line and Python, and the service's
+//! `Batch` for HTTP and gRPC. A driver
 //! 1. passes each row to [`Load::admit`], and each [`Fault`] to [`Load::reject`];
-//! 2. [queues](Load::queue) a part of the rows, and sends [batches](Load::next_batch) until each row has its [answer](Load::answer);
+//! 2. [queues](Load::queue) a part of the rows, and sends [batches](Load::next_batch) until each row has its
+//!    [answer](Load::answer);
 //! 3. [records](Load::record) the outcome of each row;
 //! 4. runs the [check for past events](Load::past_events_check), and gets the [report](Load::report).
 
@@ -40,7 +41,8 @@ const UNORDERED_WARNING: &str = "some rows were written out of order, as in a fa
 pub enum LoadInput {
     /// Rows in memory, at positions from 0. The load checks their keys, and sorts them.
     Rows,
-    /// The lines of a file, which may be larger than memory. Its reader checks their keys, and sorts them [as planned](LoadPlan::order).
+    /// The lines of a file, which may be larger than memory. Its reader checks their keys, and sorts them
+    /// [as planned](LoadPlan::order).
     File,
     /// Lines that can be read only once, and are not sorted.
     Stream,
@@ -150,7 +152,8 @@ pub struct Load<T> {
     write: BulkWrite<T>,
     pace: Pace,
     counts: LoadReport,
-    /// Whether a row was refused for good. A transient error leaves no gap, because its entity's later rows are withheld too.
+    /// Whether a row was refused for good. A transient error leaves no gap, because its entity's later rows
+    /// are withheld too.
     has_gaps: bool,
     /// Whether a row may not have counted an earlier one (protocol rule 93).
     is_unordered: bool,
@@ -192,7 +195,8 @@ impl<T> Load<T> {
     /// Checks and counts a packed row. If its labels get their times, returns the row to send instead.
     ///
     /// # Errors
-    /// A wrong time is a fault of the input: skipping such rows would drop just the true labels, or just the old rows.
+    /// A wrong time is a fault of the input: skipping such rows would drop just the true labels, or just the
+    /// old rows.
     pub fn admit(&mut self, key: &Key, row: &[u8]) -> std::result::Result<Option<Vec<u8>>, Fault> {
         if self.input == LoadInput::Rows {
             self.empty_keys.check(key)?;
@@ -208,7 +212,8 @@ impl<T> Load<T> {
         Ok(dated)
     }
 
-    /// Counts a row that could not be read or admitted. Returns its error: as `Ok` if the load skips it, as `Err` if the load ends.
+    /// Counts a row that could not be read or admitted. Returns its error: as `Ok` if the load skips it, as
+    /// `Err` if the load ends.
     pub fn reject(&mut self, fault: Fault) -> Result<Error> {
         self.counts.read += 1;
         match fault {
@@ -223,7 +228,8 @@ impl<T> Load<T> {
         }
     }
 
-    /// Begins to write a part of the admitted rows, after the [answers](Self::take_answers) of the previous part were taken.
+    /// Begins to write a part of the admitted rows, after the [answers](Self::take_answers) of the previous
+    /// part were taken.
     pub fn queue<'a>(&mut self, rows: impl ExactSizeIterator<Item = (&'a Key, &'a [u8])>) {
         let count = rows.len();
         let mut bytes = 0;
@@ -250,7 +256,8 @@ impl<T> Load<T> {
         self.write.next_batch(most.min(self.pace.batch))
     }
 
-    /// Notes for the report whether a row of a batch has overtaken an earlier one of its window state, which has to be sent again.
+    /// Notes for the report whether a row of a batch has overtaken an earlier one of its window state, which
+    /// has to be sent again.
     pub fn check_order(&mut self, turns: &[Vec<Turn>], answers: &[Result<T>]) {
         let mut skipped = BTreeSet::new();
         for (turns, answer) in turns.iter().zip(answers) {
@@ -265,7 +272,8 @@ impl<T> Load<T> {
         }
     }
 
-    /// Takes the answers to a batch, in its order. If rows are retried, returns the backoff, with jitter from `random`.
+    /// Takes the answers to a batch, in its order. If rows are retried, returns the backoff, with jitter from
+    /// `random`.
     pub fn answer(&mut self, batch: Vec<Attempt>, answers: Vec<Result<T>>, random: u64) -> Option<Duration> {
         self.pace.answer(&mut self.write, batch, answers, random)
     }
@@ -321,12 +329,14 @@ impl<T> Load<T> {
         self.plan.past.record(key, row, !receipt.overwrote);
     }
 
-    /// The reads that tell whether replayed or served rows may lack the written events; none if no past event was written.
+    /// The reads that tell whether replayed or served rows may lack the written events; none if no past event
+    /// was written.
     pub fn past_events_check(&self) -> Option<PastEventsCheck<'_>> {
         self.plan.past.check()
     }
 
-    /// The report of the load into `map`, given whether a replay is under way or the [check](Self::past_events_check) has `found` a row.
+    /// The report of the load into `map`, given whether a replay is under way or the
+    /// [check](Self::past_events_check) has `found` a row.
     pub fn report(&self, map: &str, found: Result<bool>) -> LoadReport {
         let place = if self.input == LoadInput::Rows { "position" } else { "line" };
         let unscored_reason =

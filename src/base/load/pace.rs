@@ -1,8 +1,8 @@
 //! Adaptive batch size and retries with backoff.
 //!
-//! A row that missed a deadline or was refused as `overloaded` is retried: a second attempt stores the same values. If the cluster
-//! is slower than the input, batches shrink until they meet the deadline. `unavailable` is not retried: the session has already
-//! done so until its timeout.
+//! A row that missed a deadline or was refused as `overloaded` is retried: a second attempt stores the same
+//! values. If the cluster is slower than the input, batches shrink until they meet the deadline.
+//! `unavailable` is not retried: the session has already done so until its timeout.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ pub const BATCH_ROWS: usize = 4_096;
 pub const BATCH_BYTES: usize = 4 << 20;
 /// Retries stop after this many consecutive batches without progress.
 const MAX_STALLS: u32 = 20;
-/// The load gives up after this many such batches that were `overloaded`. Each has already waited for the session's timeout.
+/// The load gives up after this many such batches that were `overloaded`. Each has already waited for the
+/// session's timeout.
 const MAX_OVERLOADS: u32 = 3;
 /// A load crawls once so many batches of one row have missed their deadline: smaller batches cannot help.
 const LATE_SINGLE_ROWS: u32 = 3;
@@ -106,7 +107,8 @@ impl Pace {
         self.retries && self.stalls < MAX_STALLS && matches!(error.class, Class::Deadline | Class::Overloaded)
     }
 
-    /// Circuit breaker: gives up after a full batch of lost rows, because each further batch would wait for its whole timeout.
+    /// Circuit breaker: gives up after a full batch of lost rows, because each further batch would wait for
+    /// its whole timeout.
     fn lose<T>(&mut self, write: &mut BulkWrite<T>, error: &Error) {
         self.lost += 1;
         if self.lost >= self.max_batch {

@@ -1,4 +1,5 @@
-//! Detects events that are written after later rows have got their windows, which then lack them (protocol rule 67).
+//! Detects events that are written after later rows have got their windows, which then lack them (protocol
+//! rule 67).
 
 use std::sync::Arc;
 
@@ -29,7 +30,8 @@ pub(super) struct PastEvents {
 /// The reads that tell whether rows may lack the past events that a load has written.
 #[derive(Debug)]
 pub enum PastEventsCheck<'a> {
-    /// After labels alone: whether the row of the earliest or of the latest one [has its windows](Self::has_windows).
+    /// After labels alone: whether the row of the earliest or of the latest one
+    /// [has its windows](Self::has_windows).
     Rows([&'a Key; 2]),
     /// After new rows of history: whether any row matches this SQL condition, with these parameters.
     Scan(String, Parameters),
@@ -45,7 +47,8 @@ impl PastEventsCheck<'_> {
 }
 
 impl PastEvents {
-    /// Tracks the rows that a load of history creates, and all label times that are more than the map's lateness before `now`.
+    /// Tracks the rows that a load of history creates, and all label times that are more than the map's
+    /// lateness before `now`.
     pub(super) fn new(target: &LoadTarget<'_>, mode: LoadMode, now: Timestamp) -> Self {
         let Some((time, lateness)) = target.events else { return Self::default() };
         PastEvents {
@@ -103,8 +106,8 @@ impl PastEvents {
         Some(PastEventsCheck::Scan(format!("\"{time}\" >= :earliest AND {CONTEXT} <> :pending"), parameters))
     }
 
-    /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A writer that may not read
-    /// gets none.
+    /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A
+    /// writer that may not read gets none.
     pub(super) fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let (earliest, _) = self.earliest.as_ref()?;
         let advice = "load all history and its labels before the replay: `--no-replay` postpones that";

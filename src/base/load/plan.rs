@@ -1,4 +1,5 @@
-//! The rules of a load, shared by files, frames and batches: history or live, and the times of labels (protocol rule 67).
+//! The rules of a load, shared by files, frames and batches: history or live, and the times of labels
+//! (protocol rule 67).
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,15 +18,17 @@ pub enum LoadMode {
     /// Live, but refused if the map has context and the load begins more than the map's lateness ago.
     #[default]
     Auto,
-    /// Each row reads its context and is scored as it is written. It counts the rows before it, also in the windows of
-    /// other entities.
+    /// Each row reads its context and is scored as it is written. It counts the rows before it, also in the
+    /// windows of other entities.
     Live,
-    /// New rows are stored without context and scores, and get both from a backfill. It requires the grant `admin`.
+    /// New rows are stored without context and scores, and get both from a backfill. It requires the grant
+    /// `admin`.
     History,
     /// Each row sets some columns of an existing row. No row is created.
     Update,
-    /// Like `Update`, but it may also change the fixed columns of events. It requires the grant `admin`, and is audited. If the
-    /// report says `needs_rebuild`, the live windows count the old values until they are rebuilt.
+    /// Like `Update`, but it may also change the fixed columns of events. It requires the grant `admin`, and
+    /// is audited. If the report says `needs_rebuild`, the live windows count the old values until they are
+    /// rebuilt.
     Correction,
 }
 
@@ -41,11 +44,12 @@ impl LoadMode {
 pub struct LoadOptions {
     /// History, live, or updates.
     pub mode: LoadMode,
-    /// Gives each true label without a time its row's event time plus this delay, but no later than the start of the load.
-    /// It must be at least a millisecond.
+    /// Gives each true label without a time its row's event time plus this delay, but no later than the start
+    /// of the load. It must be at least a millisecond.
     pub label_delay: Option<Duration>,
-    /// Whether to skip rows that are malformed or refused. Otherwise a malformed row refuses the whole input. The default is to
-    /// skip, except in history: a row that is loaded afterwards would be too late for the windows of its entity.
+    /// Whether to skip rows that are malformed or refused. Otherwise a malformed row refuses the whole input.
+    /// The default is to skip, except in history: a row that is loaded afterwards would be too late for the
+    /// windows of its entity.
     pub skip_errors: Option<bool>,
 }
 
@@ -72,7 +76,8 @@ pub struct LoadTarget<'a> {
     pub has_context: bool,
     /// The derived columns that a row of history may bring.
     pub history_columns: Vec<usize>,
-    /// The columns of the times at which context windows count a row: its event time, and the times of labels.
+    /// The columns of the times at which context windows count a row: its event time, and the times of
+    /// labels.
     pub window_times: Vec<usize>,
 }
 
@@ -101,7 +106,8 @@ impl LoadPlan {
     /// Plans a load that starts at `now`.
     ///
     /// # Errors
-    /// `invalid` if the label delay is zero, or the map lacks the event times or the labels that it applies to.
+    /// `invalid` if the label delay is zero, or the map lacks the event times or the labels that it applies
+    /// to.
     pub fn new(target: LoadTarget<'_>, options: LoadOptions, now: Timestamp) -> Result<Self> {
         let LoadOptions { mode, label_delay, skip_errors } = options;
         let is_history = mode == LoadMode::History;
@@ -140,7 +146,8 @@ impl LoadPlan {
         self.mode
     }
 
-    /// The derived columns that the rows may bring: see [`Builder::with_writable`](crate::row::Builder::with_writable).
+    /// The derived columns that the rows may bring: see
+    /// [`Builder::with_writable`](crate::row::Builder::with_writable).
     pub fn writable(&self) -> &[usize] {
         &self.writable
     }
@@ -160,7 +167,8 @@ impl LoadPlan {
         self.order.is_some() && !self.needs_replay
     }
 
-    /// Whether all rows must be read before the first is sent: they are sorted, or one of them may refuse the whole input.
+    /// Whether all rows must be read before the first is sent: they are sorted, or one of them may refuse the
+    /// whole input.
     pub fn needs_whole_input(&self) -> bool {
         self.is_strict || self.order.is_some() || !self.labels.is_empty()
     }
@@ -173,9 +181,9 @@ impl LoadPlan {
     /// Checks the times of a packed row.
     ///
     /// # Errors
-    /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label is not after the
-    /// row's own, is in the future, or belongs to a label of history that was never true; and if the changes of a label
-    /// are malformed.
+    /// `invalid` if the row is so old that the load must say whether it is history, or if the time of a label
+    /// is not after the row's own, is in the future, or belongs to a label of history that was never true;
+    /// and if the changes of a label are malformed.
     pub(super) fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
         let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
@@ -199,7 +207,8 @@ impl LoadPlan {
         Ok(())
     }
 
-    /// Checks only the age, for the first row of a stream, whose labels may be later than the start of the load.
+    /// Checks only the age, for the first row of a stream, whose labels may be later than the start of the
+    /// load.
     ///
     /// # Errors
     /// `invalid` if the row is so old that the load must say whether it is history.

@@ -13,7 +13,8 @@ const EXISTED: &str =
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded";
 
-/// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and `unsent`.
+/// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and
+/// `unsent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadReport {
     /// The rows of the input, including malformed ones.
@@ -42,11 +43,14 @@ pub struct LoadReport {
     pub existed: u64,
     /// The acknowledged rows for which a section of the context could not be read.
     pub missed: u64,
-    /// The acknowledged rows with a fallback decision. Only the rule shows that, so it needs a `rule_column` and the grant `read`.
+    /// The acknowledged rows with a fallback decision. Only the rule shows that, so it needs a `rule_column`
+    /// and the grant `read`.
     pub fallbacks: u64,
-    /// Whether the rows were stored as history of a map with context: a backfill gives new ones their context and scores.
+    /// Whether the rows were stored as history of a map with context: a backfill gives new ones their context
+    /// and scores.
     pub needs_replay: bool,
-    /// Whether the load has corrected values that windows have counted. Live windows keep the old values until a rebuild.
+    /// Whether the load has corrected values that windows have counted. Live windows keep the old values
+    /// until a rebuild.
     pub needs_rebuild: bool,
     /// What the counts mean for the stored rows.
     pub notes: Vec<String>,
@@ -55,7 +59,8 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
-    /// Whether to start the replay. Replayed windows are final, so an incomplete load is not replayed: they would lack the rest.
+    /// Whether to start the replay. Replayed windows are final, so an incomplete load is not replayed: they
+    /// would lack the rest.
     pub fn is_ready_for_replay(&self) -> bool {
         self.needs_replay && self.failed + self.unsent == 0
     }

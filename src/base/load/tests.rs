@@ -17,7 +17,8 @@ fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
     Load::new(plan.unwrap(), LoadInput::Rows, 0)
 }
 
-/// Writes rows of 1/8 of a batch each, with retries. Returns the sizes of the batches, and the number of stored rows.
+/// Writes rows of 1/8 of a batch each, with retries. Returns the sizes of the batches, and the number of
+/// stored rows.
 fn write(rows: i64, answer: fn(batch: usize) -> Result<()>) -> (Vec<usize>, usize) {
     let mut load = load(LoadMode::Live, None);
     let mut sizes = Vec::new();

@@ -5,11 +5,13 @@ use crate::{
     types::{Key, KeyKind, Turn, WindowKey},
 };
 
-/// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many events overtake each other.
+/// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many
+/// events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
 
-/// The turns of each row, given the window states that each reads or counts in. A row that shares none gets no turn. The result ends
-/// before the first row that would exceed [`ORDERED_ROWS`], and so must the batch. `batch` must be random.
+/// The turns of each row, given the window states that each reads or counts in. A row that shares none gets
+/// no turn. The result ends before the first row that would exceed [`ORDERED_ROWS`], and so must the batch.
+/// `batch` must be random.
 pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Turn>> {
     let mut uses = Vec::new();
     for (row, windows) in rows.iter().enumerate() {
@@ -29,8 +31,8 @@ pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Tur
     turns
 }
 
-/// The row of a put; none if a node refuses it before it reaches its partition. Such a row must get no turn, because only a
-/// partition skips one.
+/// The row of a put; none if a node refuses it before it reaches its partition. Such a row must get no turn,
+/// because only a partition skips one.
 pub fn admissible_row<'a>(
     schema: &'a Schema,
     key_kind: Option<KeyKind>,

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use super::{Column, RowRef, Scalar, Schema, check_entity};
 use crate::types::{Error, Key, Result, shown_name};
 
-/// The key under which a row is stored: `key` with the value of the row's affinity column, if the schema has one.
+/// The key under which a row is stored: `key` with the value of the row's affinity column, if the schema has
+/// one.
 ///
 /// # Errors
 /// `invalid` if the key has another affinity than the row, or gets too long.
@@ -39,8 +40,8 @@ pub fn check_affinity(key: &Key, row: RowRef<'_>) -> Result<()> {
     }
 }
 
-/// Refuses a key that no row can have where the schema has an affinity column: one without an affinity, or with one that is
-/// no value of that column.
+/// Refuses a key that no row can have where the schema has an affinity column: one without an affinity, or
+/// with one that is no value of that column.
 pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
     let Some(at) = schema.affinity() else { return Ok(()) };
     if let Some(affinity) = key.affinity() {

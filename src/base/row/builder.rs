@@ -16,7 +16,8 @@ pub struct Builder<'s> {
     time_unit: Option<TimeUnit>,
     /// The offset of the fixed section.
     fixed_at: usize,
-    /// Header, bitmap, fixed section and offsets, and then the bytes of `str` and `bytes` columns in the order in which they were set.
+    /// Header, bitmap, fixed section and offsets, and then the bytes of `str` and `bytes` columns in the
+    /// order in which they were set.
     row: Vec<u8>,
     /// For each element of the variable section, where it lies in `row`.
     spans: Vec<(usize, usize)>,
@@ -44,7 +45,8 @@ impl<'s> Builder<'s> {
         }
     }
 
-    /// Sets the unit of the numbers that timestamp columns are given. Without one they must be plausible as milliseconds.
+    /// Sets the unit of the numbers that timestamp columns are given. Without one they must be plausible as
+    /// milliseconds.
     #[must_use]
     pub fn with_time_unit(mut self, unit: Option<TimeUnit>) -> Self {
         self.time_unit = unit;
@@ -64,8 +66,8 @@ impl<'s> Builder<'s> {
         self.schema
     }
 
-    /// Sets column `i`. Refuses null where the column is not nullable, a value that the column cannot hold, one out of
-    /// range, and a score from a client; the message names column, value and bounds.
+    /// Sets column `i`. Refuses null where the column is not nullable, a value that the column cannot hold,
+    /// one out of range, and a score from a client; the message names column, value and bounds.
     pub fn set(&mut self, i: usize, value: Scalar<'_>) -> Result<()> {
         if self.try_set(i, value) { Ok(()) } else { self.set_general(i, value) }
     }
@@ -157,7 +159,8 @@ impl<'s> Builder<'s> {
         self.schema.slot(i).and_then(|slot| slot_bit(&self.row[HEADER_BYTES..], slot)).unwrap_or(true)
     }
 
-    /// The packed row. Refuses a missing value of a column that is not nullable, and a row over the size limit.
+    /// The packed row. Refuses a missing value of a column that is not nullable, and a row over the size
+    /// limit.
     pub fn finish(self) -> Result<Vec<u8>> {
         let nulls = &self.row[HEADER_BYTES..self.schema.layout().fixed_at];
         if self.schema.required().meets(nulls) {
@@ -233,8 +236,8 @@ pub(super) fn too_long(bytes: usize) -> Error {
     Error::invalid(format!("the row has {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"))
 }
 
-/// Writes a value over its bytes in the fixed section; null is zeroes. The value is of the column's kind, so that
-/// lengths agree.
+/// Writes a value over its bytes in the fixed section; null is zeroes. The value is of the column's kind, so
+/// that lengths agree.
 pub(super) fn store(cell: &mut [u8], value: Scalar<'_>) {
     match value {
         Scalar::Bool(value) => cell.copy_from_slice(&[u8::from(value)]),

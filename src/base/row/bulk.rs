@@ -3,7 +3,8 @@
 use super::Schema;
 use crate::types::{Error, Key, KeyRef, Result};
 
-/// Refuses a row, or a header, that leaves out one of the columns `inputs`, which models read: it would be scored as null.
+/// Refuses a row, or a header, that leaves out one of the columns `inputs`, which models read: it would be
+/// scored as null.
 ///
 /// `is_given` tells by index and name whether a column is there, be it as an explicit null.
 pub fn require_inputs(
@@ -23,7 +24,8 @@ pub fn require_inputs(
 
 /// Refuses the second empty key of a bulk write.
 ///
-/// The empty text is a key. But where several rows have it, their keys are missing, and each would overwrite the one before.
+/// The empty text is a key. But where several rows have it, their keys are missing, and each would overwrite
+/// the one before.
 #[derive(Debug, Default)]
 pub struct EmptyKeys {
     seen: bool,

@@ -7,7 +7,8 @@ use super::{
 };
 use crate::types::Timestamp;
 
-/// The null bitmap and the fixed section of a packed row. A column that is newer than the row lies beyond them, and reads as null.
+/// The null bitmap and the fixed section of a packed row. A column that is newer than the row lies beyond
+/// them, and reads as null.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cells<'a> {
     pub(super) nulls: &'a [u8],
@@ -42,8 +43,8 @@ impl Slot {
         self.kind
     }
 
-    /// Visits the value of this [primitive](Kind::is_primitive) column in each row, with the row's tag. There is a loop for each
-    /// type, so an inlined `visit` does not branch on it.
+    /// Visits the value of this [primitive](Kind::is_primitive) column in each row, with the row's tag. There
+    /// is a loop for each type, so an inlined `visit` does not branch on it.
     #[inline(always)]
     pub fn scan<'a, T>(
         self,

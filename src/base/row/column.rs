@@ -14,14 +14,15 @@ pub struct Column {
     pub kind: Kind,
     /// Whether it may be null.
     pub nullable: bool,
-    /// The least value a client may write; only for numbers. NaN passes: whether it may be scored is the binding's
-    /// decision.
+    /// The least value a client may write; only for numbers. NaN passes: whether it may be scored is the
+    /// binding's decision.
     pub min: Option<f64>,
     /// The greatest value a client may write; only for numbers.
     pub max: Option<f64>,
     /// Whether it holds a score: nullable, null until scored, not writable by clients.
     pub is_score: bool,
-    /// Whether the grid fills it before the row is scored: a rolling feature, context, a computed column, or a hidden one.
+    /// Whether the grid fills it before the row is scored: a rolling feature, context, a computed column, or
+    /// a hidden one.
     pub is_derived: bool,
     /// Whether its value is the affinity of the row's key.
     pub is_affinity: bool,

@@ -1,15 +1,16 @@
 //! Converts values to the type of a column.
 //!
-//! A column takes what it can hold: integers that fit, numbers rounded to its precision (but no integer beyond 2^53), whole floats below
-//! 2^53 as integers, epoch numbers and RFC 3339 text as timestamps. All writers (builder, JSON, structs, files) share
-//! these rules.
+//! A column takes what it can hold: integers that fit, numbers rounded to its precision (but no integer
+//! beyond 2^53), whole floats below 2^53 as integers, epoch numbers and RFC 3339 text as timestamps. All
+//! writers (builder, JSON, structs, files) share these rules.
 
 use std::fmt;
 
 use super::{Column, Kind, Scalar, is_integer, rounding, rounds_integer};
 use crate::types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
 
-/// The value as the column stores it, or a refusal that names column, value and bounds. `unit` is that of epoch numbers.
+/// The value as the column stores it, or a refusal that names column, value and bounds. `unit` is that of
+/// epoch numbers.
 pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>) -> Result<Scalar<'a>> {
     if value.is_null() {
         return if column.nullable { Ok(Scalar::Null) } else { Err(missing(column)) };

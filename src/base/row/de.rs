@@ -13,8 +13,8 @@ use serde::{
 use super::{RowRef, Scalar};
 use crate::types::Error;
 
-/// Reads a row into a struct or a map: fields by name, null as `None`, timestamps as [`Timestamp`](crate::types::Timestamp)
-/// or, for text, RFC 3339. Columns without a field are passed over.
+/// Reads a row into a struct or a map: fields by name, null as `None`, timestamps as
+/// [`Timestamp`](crate::types::Timestamp) or, for text, RFC 3339. Columns without a field are passed over.
 pub fn from_row<T: DeserializeOwned>(row: RowRef<'_>) -> Result<T, Error> {
     from_values(row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))
 }

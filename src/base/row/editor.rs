@@ -23,7 +23,8 @@ pub struct Editor<'s> {
 }
 
 impl<'s> Editor<'s> {
-    /// Copies a row. One that is older than `schema` is repacked, and the columns that it did not have stay missing.
+    /// Copies a row. One that is older than `schema` is repacked, and the columns that it did not have stay
+    /// missing.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row; `invalid` if it is too long under `schema`.
@@ -144,7 +145,8 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// [Sets](Self::set) the `known` ones among `columns`, and marks the others as missing. `known` has no other column, and none twice.
+    /// [Sets](Self::set) the `known` ones among `columns`, and marks the others as missing. `known` has no
+    /// other column, and none twice.
     pub fn set_known(
         &mut self,
         columns: impl ExactSizeIterator<Item = usize>,
@@ -181,7 +183,8 @@ impl<'s> Editor<'s> {
         columns.into_iter().try_for_each(|at| self.set(at, Scalar::Null).map(|()| self.mark([at])))
     }
 
-    /// Copies columns with their marks from a row that the same schema reads. The errors are those of [`set`](Self::set).
+    /// Copies columns with their marks from a row that the same schema reads. The errors are those of
+    /// [`set`](Self::set).
     pub fn copy(&mut self, from: RowRef<'_>, columns: impl IntoIterator<Item = usize>) -> Result<()> {
         let has_marks = has_marks(from);
         let cells = from.cells();
@@ -232,8 +235,8 @@ pub fn with_known(
     editor.finish()
 }
 
-/// The packed result of an update of `before`. A written column that is null in it is missing if `takes_missing` says that it has
-/// come from a value which `before` lacks.
+/// The packed result of an update of `before`. A written column that is null in it is missing if
+/// `takes_missing` says that it has come from a value which `before` lacks.
 ///
 /// # Errors
 /// `invalid` if the row gets too long.

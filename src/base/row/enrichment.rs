@@ -1,4 +1,5 @@
-//! The checked definition of labels, context and computed columns: what the grid adds to a row beside its rolling features.
+//! The checked definition of labels, context and computed columns: what the grid adds to a row beside its
+//! rolling features.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -33,15 +34,16 @@ pub struct Enrichment {
     pub labels: Vec<String>,
     /// The longest wait of a write for its reads, and again for the delivery of its events, in milliseconds.
     pub deadline_ms: u32,
-    /// The sections of the context, in the order in which they were added. Retired ones keep their places, because the index
-    /// of a section names its window states.
+    /// The sections of the context, in the order in which they were added. Retired ones keep their places,
+    /// because the index of a section names its window states.
     pub sections: Vec<Section>,
     /// The computed columns.
     pub computed: Vec<Computed>,
-    /// Window features that were added after this schema await their backfill, and are null in new rows. Set by the catalog.
+    /// Window features that were added after this schema await their backfill, and are null in new rows. Set
+    /// by the catalog.
     pub ready: SchemaId,
-    /// For each window feature that was added after rows had expired, by name: the latest event time among those rows. The
-    /// feature is missing while its window reaches back to that time. Set by the catalog.
+    /// For each window feature that was added after rows had expired, by name: the latest event time among
+    /// those rows. The feature is missing while its window reaches back to that time. Set by the catalog.
     #[serde(default)]
     pub horizons: BTreeMap<String, Timestamp>,
 }
@@ -55,7 +57,8 @@ pub enum Section {
     Lookup(Lookup),
 }
 
-/// Aggregates over the events of an entity other than the key's affinity. Time, lateness and `keep` are those of the map.
+/// Aggregates over the events of an entity other than the key's affinity. Time, lateness and `keep` are those
+/// of the map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Windows {
     /// The SQL expression of the entity. A row for which it is null is no event.
@@ -153,7 +156,8 @@ impl Enrichment {
         self.computed.iter().filter(|column| !column.is_retired)
     }
 
-    /// When the last column was added or revived, in the order of schemas. A revival may be later than the present `schema`.
+    /// When the last column was added or revived, in the order of schemas. A revival may be later than the
+    /// present `schema`.
     pub fn level(&self, schema: &Schema) -> SchemaId {
         let features = self.features().map(|feature| feature.revived_at);
         let lookups = self.sections.iter().filter_map(Section::lookup).map(|lookup| lookup.revived_at);
@@ -246,7 +250,8 @@ impl Windows {
         self.features.iter().filter(|feature| !feature.is_retired)
     }
 
-    /// The names for its entities. With `read_by`, what an account has received is also the sender's window state.
+    /// The names for its entities. With `read_by`, what an account has received is also the sender's window
+    /// state.
     pub fn entity_names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.entity.as_str()).chain(self.read_by.as_deref())
     }
@@ -279,8 +284,8 @@ pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
     time.0.saturating_sub(now.0) > MAX_AHEAD_MS
 }
 
-/// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a row that is older
-/// than the context.
+/// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a
+/// row that is older than the context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContextStatus<'a> {
     /// All sections were read for the write.

@@ -22,7 +22,8 @@ pub fn entity_key(value: Scalar<'_>) -> std::result::Result<Option<Key>, KeyErro
     Key::new(KeyRef::Bytes(bytes), None).map(Some)
 }
 
-/// Parses a value of the entity `name` into the bytes that keys hold. An integer is written in decimal, and bytes in base64.
+/// Parses a value of the entity `name` into the bytes that keys hold. An integer is written in decimal, and
+/// bytes in base64.
 ///
 /// # Errors
 /// `invalid` if the text is no value of the type `kind`. The error quotes the text.
@@ -39,8 +40,8 @@ pub fn format_entity(kind: Kind, bytes: &[u8]) -> String {
     if kind == Kind::Bytes { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into_owned() }
 }
 
-/// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are compared as text, so an
-/// integer has one spelling: `17.0` and `017` would find nothing of `17`.
+/// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are
+/// compared as text, so an integer has one spelling: `17.0` and `017` would find nothing of `17`.
 pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {
     let is_decimal = match affinity {
         [b'0'] => true,

@@ -1,6 +1,7 @@
 //! The order in which a bulk write admits the events of a map with rolling features: by event time, then key.
 //!
-//! History that states its admission times, as an export does, goes by those instead. Its late events then come late again.
+//! History that states its admission times, as an export does, goes by those instead. Its late events then
+//! come late again.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -43,8 +44,8 @@ impl EventOrder {
     }
 }
 
-/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their times, so that
-/// the first is the event.
+/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their
+/// times, so that the first is the event.
 pub fn event_order(rows: &[SortKey]) -> Vec<usize> {
     let mut latest = HashMap::with_capacity(rows.len());
     let mut sorted = Vec::with_capacity(rows.len());

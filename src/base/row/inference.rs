@@ -1,11 +1,13 @@
 //! Type inference for columns, shared by `embergrid init`, predictions over HTTP and the Python package.
 //!
-//! A caller tells the type of each value in its own format (a CSV cell, a JSON value, a Python object) or the declared type
-//! of a whole column. [`Observed`] derives the column's type by these rules:
+//! A caller tells the type of each value in its own format (a CSV cell, a JSON value, a Python object) or the
+//! declared type of a whole column. [`Observed`] derives the column's type by these rules:
 //!
-//! 1. Numbers take 64 bits: `i32` widens to `i64`, and `f32` to `f64`. A sample does not show the range of later rows.
+//! 1. Numbers take 64 bits: `i32` widens to `i64`, and `f32` to `f64`. A sample does not show the range of
+//!    later rows.
 //! 2. Integers and floats together are `f64`. No other two types mix.
-//! 3. A column that a model reads as floats is `f64` even if the sample has only integers, unless one is beyond 2^53.
+//! 3. A column that a model reads as floats is `f64` even if the sample has only integers, unless one is
+//!    beyond 2^53.
 //! 4. A column that a model reads as integers is `i64`, so that a fraction is refused instead of truncated.
 //! 5. A column without values has the type that the model reads.
 
@@ -57,13 +59,14 @@ impl Observed {
         Ok(self.kind()?.map_or(widen(input), |kind| self.adapt(kind, input)))
     }
 
-    /// As [`kind`](Self::kind), for the cells of a text file. Any cell is a valid `str`, which is the fallback.
+    /// As [`kind`](Self::kind), for the cells of a text file. Any cell is a valid `str`, which is the
+    /// fallback.
     pub fn text_kind(&self) -> Kind {
         self.kind.filter(|_| self.conflict.is_none()).unwrap_or(Kind::Str)
     }
 
-    /// As [`feature_kind`](Self::feature_kind), for the cells of a text file. A few cells that the model cannot read do not
-    /// change the type: only their rows are refused.
+    /// As [`feature_kind`](Self::feature_kind), for the cells of a text file. A few cells that the model
+    /// cannot read do not change the type: only their rows are refused.
     pub fn text_feature_kind(&self, input: Kind) -> Kind {
         match self.text_kind() {
             kind @ (Kind::Bool | Kind::I64 | Kind::F64) if input != Kind::Str => self.adapt(kind, input),

@@ -1,8 +1,9 @@
 //! The JSON form of values and rows.
 //!
-//! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64, vectors are arrays,
-//! and timestamps are RFC 3339 (epoch numbers are accepted on input). For JavaScript, which has no 64-bit integers in JSON, input
-//! may have an integer as a string: any in a column of integers, and one from 2^53 on in a float.
+//! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64,
+//! vectors are arrays, and timestamps are RFC 3339 (epoch numbers are accepted on input). For JavaScript,
+//! which has no 64-bit integers in JSON, input may have an integer as a string: any in a column of integers,
+//! and one from 2^53 on in a float.
 
 use std::{borrow::Cow, fmt::Display};
 
@@ -19,7 +20,8 @@ use super::{
 };
 use crate::types::{Error, Result};
 
-/// The only `f32` magnitude whose shortest decimal changes when a reader rounds it twice, to `f64` and then to `f32`.
+/// The only `f32` magnitude whose shortest decimal changes when a reader rounds it twice, to `f64` and then
+/// to `f32`.
 const DOUBLE_ROUNDED: f32 = 7.038_531e-26;
 
 /// The JSON form. A float is the shortest decimal that reads back as the same bits.
@@ -75,7 +77,8 @@ impl Serialize for RowRef<'_> {
 
 /// The JSON form of a value as a tree.
 pub fn scalar_to_json(value: Scalar<'_>) -> Value {
-    // Goes through text because `to_value` would widen the `f32` 0.1 to 0.10000000149011612. Neither step can fail.
+    // Goes through text because `to_value` would widen the `f32` 0.1 to 0.10000000149011612. Neither step can
+    // fail.
     serde_json::to_string(&value).and_then(|text| serde_json::from_str(&text)).unwrap_or_default()
 }
 

@@ -16,11 +16,12 @@ use super::{
 };
 use crate::types::{Error, Result, TimeUnit};
 
-/// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as by
-/// [`parse_json`](super::parse_json).
+/// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as
+/// by [`parse_json`](super::parse_json).
 ///
-/// A member that is not a column is offered to `other` as a [`Shallow`](super::Shallow) value, possibly twice, and refused
-/// with the nearest name unless that returns true. `time_unit` is that of [`Builder::with_time_unit`].
+/// A member that is not a column is offered to `other` as a [`Shallow`](super::Shallow) value, possibly
+/// twice, and refused with the nearest name unless that returns true. `time_unit` is that of
+/// [`Builder::with_time_unit`].
 pub fn read_json(
     schema: &Schema,
     time_unit: Option<TimeUnit>,
@@ -30,7 +31,8 @@ pub fn read_json(
     read_json_into(|| Builder::new(schema).with_time_unit(time_unit), text, other)
 }
 
-/// As [`read_json`], with the settings of a builder. `builder` must return an empty row; it may be called twice.
+/// As [`read_json`], with the settings of a builder. `builder` must return an empty row; it may be called
+/// twice.
 pub fn read_json_into<'s>(
     builder: impl Fn() -> Builder<'s>,
     text: &[u8],
@@ -40,8 +42,8 @@ pub fn read_json_into<'s>(
         .map_err(|error| not_an_object(&error))?
 }
 
-/// As [`read_json`], but skips the members for which `is_skipped` returns true, even if they are columns. `builder` must
-/// return an empty row; it may be called twice.
+/// As [`read_json`], but skips the members for which `is_skipped` returns true, even if they are columns.
+/// `builder` must return an empty row; it may be called twice.
 pub fn read_json_except<'s>(
     builder: impl Fn() -> Builder<'s>,
     text: &[u8],
@@ -51,8 +53,8 @@ pub fn read_json_except<'s>(
         .map_err(|error| not_an_object(&error))?
 }
 
-/// As [`read_json`], and returns the columns that the object names too, by index: a packed row does not tell a null member
-/// from a missing one.
+/// As [`read_json`], and returns the columns that the object names too, by index: a packed row does not tell
+/// a null member from a missing one.
 pub fn read_partial_json(
     schema: &Schema,
     time_unit: Option<TimeUnit>,

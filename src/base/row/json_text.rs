@@ -1,4 +1,5 @@
-//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers that floats round.
+//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers that
+//! floats round.
 
 use std::{cell::OnceCell, collections::HashMap};
 
@@ -60,7 +61,8 @@ pub fn quote_numbers(json: &[u8], is_chosen: fn(&str) -> bool, quoted: &mut Vec<
     }
 }
 
-/// Parses JSON. An integer beyond 64 bits becomes a string instead of a float, so that its column sees all its digits.
+/// Parses JSON. An integer beyond 64 bits becomes a string instead of a float, so that its column sees all
+/// its digits.
 pub fn parse_lossless(text: &str) -> serde_json::Result<Value> {
     let is_wide =
         |number: &str| is_integer(number) && number.parse::<i64>().is_err() && number.parse::<u64>().is_err();
@@ -84,7 +86,8 @@ impl<'t> WideIntegers<'t> {
         WideIntegers { text, rounded: OnceCell::new() }
     }
 
-    /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it would be rounded.
+    /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it would
+    /// be rounded.
     #[inline]
     pub fn check(&self, name: &str, kind: Kind, value: &Value) -> Result<()> {
         let elements = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);

@@ -34,7 +34,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The type of the column that holds a map's keys. Keys of an undeclared kind are written as text, as in a CSV file.
+    /// The type of the column that holds a map's keys. Keys of an undeclared kind are written as text, as in
+    /// a CSV file.
     pub fn of_key(kind: Option<KeyKind>) -> Kind {
         match kind {
             Some(KeyKind::I64) => Kind::I64,
@@ -43,7 +44,8 @@ impl Kind {
         }
     }
 
-    /// Its width in the row's fixed section, in bytes; `None` for types that are stored in the variable section.
+    /// Its width in the row's fixed section, in bytes; `None` for types that are stored in the variable
+    /// section.
     pub fn fixed_bytes(self) -> Option<usize> {
         match self {
             Kind::Bool => Some(1),

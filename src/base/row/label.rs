@@ -70,7 +70,8 @@ impl BoolLabel {
         Ok(changes.last().map(|_| changes))
     }
 
-    /// Refuses the changes that a written row lists, unless they end with its label and with the time `stated`.
+    /// Refuses the changes that a written row lists, unless they end with its label and with the time
+    /// `stated`.
     pub fn check_listed(self, row: RowRef<'_>, listed: &Changes, stated: Option<Timestamp>) -> Result<()> {
         let [label, time, changes] = self.columns().map(|at| name(row, at));
         if listed.is_true() != self.is_true(row) {
@@ -154,15 +155,16 @@ impl Changes {
     }
 }
 
-/// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows would count the label.
+/// Refuses the time `at` in a label's `column` unless it is after its row's `time`: the row's own windows
+/// would count the label.
 pub fn check_after_row(column: &str, at: Timestamp, time: Option<Timestamp>) -> Result<()> {
     let Some(time) = time.filter(|time| at <= *time) else { return Ok(()) };
     Err(Error::invalid(format!("`{column}` is {at}, not after the row's own time, {time}"))
         .hint("a label becomes known after its event: check the unit and the time zone of both"))
 }
 
-/// Refuses the time `at` that a write states in a label's `column` if it [is in the future](is_future), or not
-/// [after its row's](check_after_row).
+/// Refuses the time `at` that a write states in a label's `column` if it [is in the future](is_future), or
+/// not [after its row's](check_after_row).
 pub fn check_stated(column: &str, at: Timestamp, time: Option<Timestamp>, now: Timestamp) -> Result<()> {
     let fault = match at {
         _ if is_future(at, now) => format!("in the future: the time is {now}"),

@@ -12,7 +12,8 @@ pub struct Latest {
     pub map: String,
     /// The columns that it copies. The first is that of the event time.
     pub columns: Vec<String>,
-    /// The time without an event after which [`SILENT`] turns true, in milliseconds. Without it, the map lacks that column.
+    /// The time without an event after which [`SILENT`] turns true, in milliseconds. Without it, the map
+    /// lacks that column.
     pub silent_after_ms: Option<u64>,
     /// The time without an event after which the row expires, in milliseconds. It is above `silent_after_ms`.
     pub forget_after_ms: Option<u64>,

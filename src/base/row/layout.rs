@@ -9,14 +9,15 @@
 //! marks            one bit a column, in slot order, without trailing zero bytes; most rows have none
 //! ```
 //!
-//! A *mark* says that the value of a column is [missing](super::RowRef::is_missing), or in a score column, that it is
-//! [stale](super::RowRef::is_stale).
+//! A *mark* says that the value of a column is [missing](super::RowRef::is_missing), or in a score column,
+//! that it is [stale](super::RowRef::is_stale).
 //!
-//! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only appends
-//! slots, so the sections of an older row are prefixes of the newer layout's: a row is read with nothing but the
-//! [`Layout`] of the schema id that it carries, and what it lacks reads as null.
+//! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only
+//! appends slots, so the sections of an older row are prefixes of the newer layout's: a row is read with
+//! nothing but the [`Layout`] of the schema id that it carries, and what it lacks reads as null.
 //!
-//! The form is canonical: two rows of one schema are equal exactly when their bytes are (NaN payloads included).
+//! The form is canonical: two rows of one schema are equal exactly when their bytes are (NaN payloads
+//! included).
 
 use super::{Column, Kind};
 use crate::types::SchemaId;
@@ -33,7 +34,8 @@ pub(super) struct Layout {
     pub(super) fixed_at: usize,
     /// The offset of the table of offsets.
     pub(super) offsets_at: usize,
-    /// The offset of the variable section, which is also the length of a row without `str` and `bytes` values.
+    /// The offset of the variable section, which is also the length of a row without `str` and `bytes`
+    /// values.
     pub(super) variable_at: usize,
 }
 

@@ -26,7 +26,8 @@ impl KeyLookup {
         Some(KeyLookup(wanted.collect())).filter(|lookup| !lookup.0.is_empty())
     }
 
-    /// Takes the key of a stored row. One without an affinity is the wanted key itself, whatever other rows have its id.
+    /// Takes the key of a stored row. One without an affinity is the wanted key itself, whatever other rows
+    /// have its id.
     pub fn offer(&mut self, stored: Key) -> Result<()> {
         let Some(found) = self.0.get_mut(&Key::new(stored.payload(), None)?) else { return Ok(()) };
         if *found == Found::Absent || stored.affinity().is_none() {

@@ -1,8 +1,9 @@
 //! Schema and packed row.
 //!
-//! A [`Schema`] names and types the columns of a feature map. A row travels, is stored and is scored in one packed
-//! form (see [`RowRef`] for the layout): reading a column is a bounds-checked load, with no parsing. Rows are made by
-//! a [`Builder`], or from JSON ([`read_json`]), a struct ([`to_row`]) or a file's cells ([`text`]).
+//! A [`Schema`] names and types the columns of a feature map. A row travels, is stored and is scored in one
+//! packed form (see [`RowRef`] for the layout): reading a column is a bounds-checked load, with no parsing.
+//! Rows are made by a [`Builder`], or from JSON ([`read_json`]), a struct ([`to_row`]) or a file's cells
+//! ([`text`]).
 
 mod admission;
 mod affinity;
@@ -76,19 +77,24 @@ pub use shallow::{Depth, Shallow};
 
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";
-/// The column of a map with rolling features that holds the cluster time at which a row was admitted, in microseconds.
+/// The column of a map with rolling features that holds the cluster time at which a row was admitted, in
+/// microseconds.
 pub const ADMITTED: &str = "__admitted_us";
 /// The column of such a map that holds those times for the changes of a row's `bool` labels, as JSON.
 pub const LABELS_ADMITTED: &str = "__labels_admitted_us";
 /// The column of a map with context that holds the [status](enrichment::ContextStatus) of a row's context.
 pub const CONTEXT: &str = "__context";
-/// The column of a map with context that tells a backfill which sections a row has been counted in, and which it has read.
+/// The column of a map with context that tells a backfill which sections a row has been counted in, and which
+/// it has read.
 pub const BACKFILL: &str = "__backfill";
-/// The column of an event map that holds the time of a row's latest correction. It is null in a row that was never corrected.
+/// The column of an event map that holds the time of a row's latest correction. It is null in a row that was
+/// never corrected.
 pub const CORRECTED: &str = "__corrected";
-/// The column of a map with windows over labels that tells a reversal whether a window state is old enough to have its label.
+/// The column of a map with windows over labels that tells a reversal whether a window state is old enough to
+/// have its label.
 pub const LABELS_SENT: &str = "__labels_sent";
-/// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The feature's name follows.
+/// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The
+/// feature's name follows.
 pub const ORIGIN_PREFIX: &str = "__from_";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;

@@ -34,8 +34,8 @@ impl<'a> RowRef<'a> {
         Ok(row)
     }
 
-    /// Takes bytes that [`RowRef::new`] or a [`Builder`](super::Builder) has seen. Fails only if they were written
-    /// under a schema that `schema` does not read.
+    /// Takes bytes that [`RowRef::new`] or a [`Builder`](super::Builder) has seen. Fails only if they were
+    /// written under a schema that `schema` does not read.
     #[inline]
     pub fn trusted(schema: &'a Schema, bytes: &'a [u8]) -> Result<Self> {
         let id = written_under(bytes).ok_or_else(|| malformed("it is shorter than its header"))?;
@@ -73,9 +73,11 @@ impl<'a> RowRef<'a> {
         self.lacks(i) || self.float(i).is_some_and(f64::is_nan)
     }
 
-    /// Whether column `i` should have a value that could not be had: it is marked, newer than the row, or a score that is absent.
+    /// Whether column `i` should have a value that could not be had: it is marked, newer than the row, or a
+    /// score that is absent.
     ///
-    /// Such a column reads as null, or as a substitute, such as the result of `coalesce` in a computed column.
+    /// Such a column reads as null, or as a substitute, such as the result of `coalesce` in a computed
+    /// column.
     #[inline]
     pub fn lacks(&self, i: usize) -> bool {
         let Some((column, slot)) = self.schema.columns().get(i).zip(self.schema.slot(i)) else { return true };
@@ -107,13 +109,15 @@ impl<'a> RowRef<'a> {
         self.read(i).unwrap_or(Scalar::Null)
     }
 
-    /// Column `i` as numpy's `astype(float64)` casts it; see [`Scalar::as_f64`]. `None` if it is null or no number.
+    /// Column `i` as numpy's `astype(float64)` casts it; see [`Scalar::as_f64`]. `None` if it is null or no
+    /// number.
     #[inline]
     pub fn f64(&self, i: usize) -> Option<f64> {
         self.value(i).as_f64()
     }
 
-    /// Column `i` as numpy's `astype(float32)` casts it; see [`Scalar::as_f32`]. `None` if it is null or no number.
+    /// Column `i` as numpy's `astype(float32)` casts it; see [`Scalar::as_f32`]. `None` if it is null or no
+    /// number.
     #[inline]
     pub fn f32(&self, i: usize) -> Option<f32> {
         self.value(i).as_f32()
@@ -129,7 +133,8 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    /// Column `i` as numpy's `astype(int64)` casts it; see [`Scalar::as_i64`]. `None` if it is null or no number.
+    /// Column `i` as numpy's `astype(int64)` casts it; see [`Scalar::as_i64`]. `None` if it is null or no
+    /// number.
     #[inline]
     pub fn i64(&self, i: usize) -> Option<i64> {
         self.value(i).as_i64()
@@ -276,7 +281,8 @@ impl<'a> RowRef<'a> {
         self.check_values()
     }
 
-    /// Checks that the bytes of each null are zero. A client's row ends with many nulls, so adjacent ones are checked together.
+    /// Checks that the bytes of each null are zero. A client's row ends with many nulls, so adjacent ones are
+    /// checked together.
     fn check_nulls(&self) -> Result<()> {
         let nulls = self.nulls();
         let mut start = next_bit(nulls, 0, true);
@@ -291,7 +297,8 @@ impl<'a> RowRef<'a> {
         Ok(())
     }
 
-    /// Whether the slots of these ranks have only zeros in the fixed section, and nothing in the variable one.
+    /// Whether the slots of these ranks have only zeros in the fixed section, and nothing in the variable
+    /// one.
     #[inline]
     fn are_empty(&self, ranks: Range<usize>) -> Option<bool> {
         let [start, first] = self.schema.start_of(ranks.start)?;

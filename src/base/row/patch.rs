@@ -14,7 +14,8 @@ use crate::types::{Error, Key, Result};
 /// New values for some columns of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {
-    /// The columns that it sets, laid out like a row's null bitmap, whose order all versions of a schema share.
+    /// The columns that it sets, laid out like a row's null bitmap, whose order all versions of a schema
+    /// share.
     pub assigned: Vec<u8>,
     /// A packed row with their values. Its other columns are ignored.
     pub values: Vec<u8>,
@@ -31,7 +32,8 @@ impl Patch {
     /// Checks a patch from outside against the schema of its map.
     ///
     /// # Errors
-    /// `invalid` if it is malformed, sets no column, or sets one that clients cannot change or to a null that it cannot hold.
+    /// `invalid` if it is malformed, sets no column, or sets one that clients cannot change or to a null that
+    /// it cannot hold.
     pub fn check(&self, schema: &Schema) -> Result<()> {
         let values = RowRef::new(schema, &self.values)?;
         let unknown = || Error::invalid("the update sets a column that the map does not have");
@@ -93,7 +95,8 @@ pub fn write_warnings<'a>(
         .chain(ignored.iter().map(|column| ignored_warning(column)))
 }
 
-/// The warning for a column that keeps its stored value, because the row's labels outdate or contradict a write.
+/// The warning for a column that keeps its stored value, because the row's labels outdate or contradict a
+/// write.
 pub fn ignored_warning(column: &str) -> String {
     format!(
         "the stored value of `{column}` was kept where a write was dated before a label's latest change, contradicted a label's \
@@ -126,13 +129,14 @@ impl Patcher {
         Ok(Patcher { whole: schema, partial: Arc::new(partial) })
     }
 
-    /// The map's schema with every column nullable: whatever packs whole rows packs partial ones by it, in the same layout.
+    /// The map's schema with every column nullable: whatever packs whole rows packs partial ones by it, in
+    /// the same layout.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.partial
     }
 
-    /// The patch that sets these columns, by index, to their values in a packed row; and its key. A value of the affinity column
-    /// is not set: it completes the key.
+    /// The patch that sets these columns, by index, to their values in a packed row; and its key. A value of
+    /// the affinity column is not set: it completes the key.
     ///
     /// # Errors
     /// Those of [`Patch::check`] and [`with_affinity`].

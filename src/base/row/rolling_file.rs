@@ -22,13 +22,15 @@ pub const MAX_KEEP: u32 = 100_000;
 pub struct Rolling {
     /// The column that holds the event time.
     pub time: String,
-    /// The allowed lateness in milliseconds: an event further behind its entity's newest event gets no features.
+    /// The allowed lateness in milliseconds: an event further behind its entity's newest event gets no
+    /// features.
     pub lateness_ms: i64,
     /// The number of an entity's newest events that are kept one by one. Windows over them are exact.
     pub keep: u32,
     /// The treatment of events from the future.
     pub future: FutureEvents,
-    /// The features, one for each window, in the order in which they were added to the map. Retired ones keep their places.
+    /// The features, one for each window, in the order in which they were added to the map. Retired ones keep
+    /// their places.
     pub features: Vec<Feature>,
     /// The map with one row for each entity.
     pub latest: Option<Latest>,
@@ -122,7 +124,8 @@ pub enum Arguments {
     Sequence {
         /// The number of its events.
         n: u32,
-        /// The value for each element of the events that the window lacks. Without it, such a sequence is null.
+        /// The value for each element of the events that the window lacks. Without it, such a sequence is
+        /// null.
         pad: Option<Finite>,
     },
 }

@@ -5,15 +5,15 @@ use std::fmt::Display;
 use super::Kind;
 use crate::types::{Error, Result};
 
-/// Up to this magnitude an integer is a quantity, which an `f32` rounds like any other number: JavaScript and many CSV writers
-/// give whole floats no decimal point. Beyond, it is likely an id.
+/// Up to this magnitude an integer is a quantity, which an `f32` rounds like any other number: JavaScript and
+/// many CSV writers give whole floats no decimal point. Beyond, it is likely an id.
 const MAX_QUANTITY: u64 = 1 << f64::MANTISSA_DIGITS;
 
 pub(super) const HINT: &str =
     "keep it in a column of i64 or str; if it may be rounded, write it as a float, with a decimal point";
 
-/// Whether a column of this kind would round an integer that must be exact. `written` is an integer, or the text of any number;
-/// `nearest` is its `f64`.
+/// Whether a column of this kind would round an integer that must be exact. `written` is an integer, or the
+/// text of any number; `nearest` is its `f64`.
 #[inline]
 pub fn rounds_integer(kind: Kind, written: impl Display, nearest: f64) -> bool {
     nearest.abs() >= MAX_QUANTITY as f64 && differs(kind, &written, nearest)

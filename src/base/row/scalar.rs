@@ -7,7 +7,8 @@ use crate::types::{KeyRef, Timestamp};
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-// After a tag of one byte, the compiler moves a value by overlapping loads, which stall on the stores before them.
+// After a tag of one byte, the compiler moves a value by overlapping loads, which stall on the stores before
+// them.
 #[repr(u64)]
 pub enum Scalar<'a> {
     /// No value.
@@ -109,8 +110,8 @@ impl<'a> Scalar<'a> {
         })
     }
 
-    /// The number, bool or timestamp (in milliseconds) as numpy's `astype(int64)` casts it: floats are cut towards
-    /// zero, and what is out of range or NaN becomes `i64::MIN`, as on x86-64.
+    /// The number, bool or timestamp (in milliseconds) as numpy's `astype(int64)` casts it: floats are cut
+    /// towards zero, and what is out of range or NaN becomes `i64::MIN`, as on x86-64.
     #[inline]
     pub fn as_i64(&self) -> Option<i64> {
         Some(match *self {

@@ -11,8 +11,8 @@ use crate::types::{Error, Result, SchemaId, nearest, shown_name};
 
 /// The columns of a feature map: data first, then rolling features, then scores.
 ///
-/// A schema evolves by adding nullable columns under a new id ([`Schema::evolve`]). It reads the rows of all its
-/// ancestors: the columns that such a row lacks are null.
+/// A schema evolves by adding nullable columns under a new id ([`Schema::evolve`]). It reads the rows of all
+/// its ancestors: the columns that such a row lacks are null.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct Schema {
@@ -35,7 +35,8 @@ pub struct Schema {
     ranged: Vec<u16>,
     /// Rolling features, context and computed columns, without hidden ones.
     derived: SlotSet,
-    /// For each rank and for the end, the length of the fixed section before it, and the number of variable elements.
+    /// For each rank and for the end, the length of the fixed section before it, and the number of variable
+    /// elements.
     starts: Vec<[u32; 2]>,
     /// The slots of the columns whose bytes need validation.
     bools: Vec<Slot>,
@@ -57,14 +58,16 @@ impl Schema {
         Schema::from_columns(id, columns.is_empty().then_some(id), columns)
     }
 
-    /// The same schema under another id, as a first one: what the catalog does with a schema read from a file.
+    /// The same schema under another id, as a first one: what the catalog does with a schema read from a
+    /// file.
     pub fn with_id(self, id: SchemaId) -> Result<Self> {
         Schema::new(id, self.columns)
     }
 
     /// The next schema of the map: the columns of this one, unchanged, and new nullable ones.
     ///
-    /// The columns of this schema keep their order among each other, however they are listed: stored rows are laid out by it.
+    /// The columns of this schema keep their order among each other, however they are listed: stored rows are
+    /// laid out by it.
     pub fn evolve(&self, id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
         if id <= self.id {
             return Err(Error::internal(format!("schema {id} cannot follow schema {}", self.id)));
@@ -363,7 +366,8 @@ fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     }
 }
 
-/// The slot of each column, and the layout of each schema version. `in_order` has the slots of the columns in `order`.
+/// The slot of each column, and the layout of each schema version. `in_order` has the slots of the columns in
+/// `order`.
 fn lay_out(
     columns: &[Column],
     order: &[u16],

@@ -47,7 +47,8 @@ pub enum WhenFull {
     /// It is refused.
     #[default]
     Refuse,
-    /// The map, which must be plain, is a cache: its rows that are seldom read are removed for the writes to any map, and to keep it within its `max_memory`.
+    /// The map, which must be plain, is a cache: its rows that are seldom read are removed for the writes to
+    /// any map, and to keep it within its `max_memory`.
     Evict,
 }
 

@@ -1,4 +1,5 @@
-//! JSON values without their nested contents. A whole [`Value`] may take a hundred times the memory of its text.
+//! JSON values without their nested contents. A whole [`Value`] may take a hundred times the memory of its
+//! text.
 
 use std::fmt;
 

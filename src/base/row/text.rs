@@ -7,8 +7,8 @@ use super::{
 };
 use crate::types::{Error, Result};
 
-/// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or epoch
-/// numbers; bytes base64; vectors JSON arrays.
+/// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or
+/// epoch numbers; bytes base64; vectors JSON arrays.
 pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
     if cell.is_empty() {

@@ -17,7 +17,8 @@ pub struct Limits {
     pub misrouted_retry: Backoff,
     /// A node that was superseded as primary, still owes replies, and is silent for so long is disconnected.
     pub superseded_timeout_us: u64,
-    /// Grace period after a broken stream, before operations are routed through another node. In most cases the stream is
-    /// back by then, or a topology names another primary; the other node could only wait for the same.
+    /// Grace period after a broken stream, before operations are routed through another node. In most cases
+    /// the stream is back by then, or a topology names another primary; the other node could only wait for
+    /// the same.
     pub reconnect_grace_us: u64,
 }

@@ -22,7 +22,8 @@ pub(super) struct Link {
     pub(super) last_reply_us: u64,
     /// When another node took over a partition that this link still owes replies for.
     pub(super) superseded_since_us: Option<u64>,
-    /// The end of the [grace period](super::Limits::reconnect_grace_us), if the stream broke a short time ago.
+    /// The end of the [grace period](super::Limits::reconnect_grace_us), if the stream broke a short time
+    /// ago.
     pub(super) grace_until_us: Option<u64>,
 }
 

@@ -67,7 +67,8 @@ pub(super) struct Pending<O> {
 }
 
 impl<O: Operation> Pending<O> {
-    /// The caller's error when the operation is given up. Only `unavailable` and `deadline` admit that a write may have taken effect.
+    /// The caller's error when the operation is given up. Only `unavailable` and `deadline` admit that a
+    /// write may have taken effect.
     pub(super) fn failure(&self, cause: Error) -> Error {
         let admits_doubt = matches!(cause.class, Class::Unavailable | Class::Deadline);
         if admits_doubt || !self.is_in_doubt || !self.op.is_write() {
@@ -147,8 +148,9 @@ impl<O: Operation> Session<O> {
         Ok(())
     }
 
-    /// Fills the next frame of a link: calls `put` with each operation, its tag and its request number. Returns the frame's
-    /// watermark, below which every request number is settled; `None` if there is nothing to send.
+    /// Fills the next frame of a link: calls `put` with each operation, its tag and its request number.
+    /// Returns the frame's watermark, below which every request number is settled; `None` if there is nothing
+    /// to send.
     pub fn frame(&mut self, link: LinkId, now_us: u64, mut put: impl FnMut(&O, u32, u64)) -> Option<u64> {
         let Link { queue, window, .. } = self.links.get_mut(link.0).filter(|link| link.is_open)?;
         let mut count = 0;
@@ -188,8 +190,9 @@ impl<O: Operation> Session<O> {
         Some(self.numbers.acknowledged_below())
     }
 
-    /// Until when the queued writes of a link should wait for more, because its node is busy with the previous frame. A reply or a
-    /// further operation may end the wait earlier, and a new read always does. `None` if they should not wait.
+    /// Until when the queued writes of a link should wait for more, because its node is busy with the
+    /// previous frame. A reply or a further operation may end the wait earlier, and a new read always does.
+    /// `None` if they should not wait.
     pub fn held_until_us(&self, link: LinkId) -> Option<u64> {
         let link = self.links.get(link.0).filter(|link| !link.queue.is_empty())?;
         link.window.held_until_us(link.queue.len())

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// The sliding window of a session's request numbers: allocates them from 1, and knows the lowest unanswered one.
+/// The sliding window of a session's request numbers: allocates them from 1, and knows the lowest unanswered
+/// one.
 #[derive(Debug)]
 pub(super) struct RequestNumbers {
     /// The lowest unanswered number; the next one, if all are answered.

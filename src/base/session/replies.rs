@@ -29,7 +29,8 @@ impl<O: Operation> Session<O> {
             return;
         }
         window.note_reply(pending.sent_us);
-        // Reads and refusals need no replica and no disk, nor does a retry that finds its answer (Karn's algorithm).
+        // Reads and refusals need no replica and no disk, nor does a retry that finds its answer (Karn's
+        // algorithm).
         if answer.is_ok() && pending.op.is_write() && pending.attempts == 1 {
             window.note_latency(now_us.saturating_sub(pending.sent_us), now_us);
         }
@@ -45,8 +46,8 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// Delays an operation until its next retry. If its partition has another primary by now, it is sent there at once. If its
-    /// deadline comes first, the refusal is the answer.
+    /// Delays an operation until its next retry. If its partition has another primary by now, it is sent
+    /// there at once. If its deadline comes first, the refusal is the answer.
     fn retry<A>(&mut self, link: LinkId, tag: u32, refusal: Error, now_us: u64, answers: &mut Answers<A>) {
         let route = self.pending.get(tag as usize).and_then(|pending| self.route(pending.op.key()));
         let Some(pending) = self.pending.get_mut(tag as usize) else { return };
@@ -59,10 +60,12 @@ impl<O: Operation> Session<O> {
         let random = xxh3_64_with_seed(&pending.order.to_le_bytes(), self.seed ^ u64::from(pending.retries));
         let delay_us = backoff.delay_after(pending.retries, random).as_micros() as u64;
         let until_us = now_us + delay_us;
-        // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs time for its reply.
+        // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs
+        // time for its reply.
         let reply_us = if is_misrouted { 0 } else { delay_us };
         let is_too_late = until_us + reply_us >= pending.deadline_us;
-        // A full map may stay full for long. Its retries would take up the session's capacity, and so stall other maps.
+        // A full map may stay full for long. Its retries would take up the session's capacity, and so stall
+        // other maps.
         let is_map_full = matches!(refusal.detail.as_deref(), Some(ErrorDetail::FullMap(_)));
         if is_too_late || is_map_full {
             let error = pending.failure(refusal);

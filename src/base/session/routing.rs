@@ -10,8 +10,8 @@ use super::{
 use crate::topology::partition_of_packed;
 
 impl<O: Operation> Session<O> {
-    /// The link for a key: to the primary or, if that is disconnected, to another node, which forwards. `None` while no link is
-    /// open, and during the grace period of the primary's link.
+    /// The link for a key: to the primary or, if that is disconnected, to another node, which forwards.
+    /// `None` while no link is open, and during the grace period of the primary's link.
     pub(super) fn route(&self, key: &[u8]) -> Option<LinkId> {
         if self.links.len() == 1 {
             // With one link the key need not be hashed.
@@ -48,8 +48,8 @@ impl<O: Operation> Session<O> {
         usize::from(partition_of_packed(key, count).0)
     }
 
-    /// An open link to a node that forwards the operations of a partition. Partitions are spread over all nodes; nodes outside
-    /// the topology come last.
+    /// An open link to a node that forwards the operations of a partition. Partitions are spread over all
+    /// nodes; nodes outside the topology come last.
     fn forwarder(&self, partition: usize) -> Option<LinkId> {
         let open = |is_listed: bool| {
             self.links
@@ -72,8 +72,8 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// Routes operations and puts them into send queues. Numbered operations come first, by their request number, because the
-    /// lowest one holds back the window; the others follow in the order of submission.
+    /// Routes operations and puts them into send queues. Numbered operations come first, by their request
+    /// number, because the lowest one holds back the window; the others follow in the order of submission.
     pub(super) fn enqueue(&mut self, tags: &[u32]) {
         if tags.is_empty() {
             return;

@@ -70,11 +70,11 @@ impl<O: Operation> Session<O> {
         Hello { identity: self.identity, acknowledged_below: self.numbers.acknowledged_below() }
     }
 
-    /// Handles a node's answer to the hello of a stream, and opens its link. `None` if the stream is to be closed: the node has
-    /// another one already, or the session has a new identity since the hello.
+    /// Handles a node's answer to the hello of a stream, and opens its link. `None` if the stream is to be
+    /// closed: the node has another one already, or the session has a new identity since the hello.
     ///
-    /// If the grid has lost the session, a new one begins: writes that were sent in the old one are answered with an error, as
-    /// their outcome is unknown, and the streams to all other nodes are closed.
+    /// If the grid has lost the session, a new one begins: writes that were sent in the old one are answered
+    /// with an error, as their outcome is unknown, and the streams to all other nodes are closed.
     pub fn handle_welcome<A>(
         &mut self,
         welcome: &Welcome,
@@ -148,8 +148,8 @@ impl<O: Operation> Session<O> {
         self.identity = Some(identity);
     }
 
-    /// Handles the end of a link's stream. Operations that were in flight on it are sent again: over the next stream to that
-    /// node, to a new primary, or after the grace period through any other node.
+    /// Handles the end of a link's stream. Operations that were in flight on it are sent again: over the next
+    /// stream to that node, to a new primary, or after the grace period through any other node.
     pub fn handle_disconnect(&mut self, link: LinkId, outage: Error, now_us: u64) {
         self.last_outage = Some(outage);
         self.close(link, Some(now_us + self.limits.reconnect_grace_us));
@@ -160,7 +160,8 @@ impl<O: Operation> Session<O> {
         self.last_outage = Some(Error::more_telling(self.last_outage.take(), outage));
     }
 
-    /// Links whose streams the session has closed by itself since the last call. The caller closes the streams.
+    /// Links whose streams the session has closed by itself since the last call. The caller closes the
+    /// streams.
     pub fn take_abandoned(&mut self) -> impl Iterator<Item = LinkId> + '_ {
         self.abandoned.drain(..)
     }

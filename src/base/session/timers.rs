@@ -8,8 +8,8 @@ use super::{
 use crate::types::{Class, Error};
 
 impl<O: Operation> Session<O> {
-    /// Handles the passing of time: answers callers whose deadline is over, queues retries that are due, and disconnects
-    /// superseded nodes that are silent.
+    /// Handles the passing of time: answers callers whose deadline is over, queues retries that are due, and
+    /// disconnects superseded nodes that are silent.
     pub fn handle_tick<A>(&mut self, now_us: u64, answers: &mut Answers<A>) {
         self.end_grace_periods(now_us);
         if self.pending.is_empty() {
@@ -50,7 +50,8 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// Answers a caller whose deadline is over. An operation in flight stays pending: its reply settles the request number.
+    /// Answers a caller whose deadline is over. An operation in flight stays pending: its reply settles the
+    /// request number.
     fn time_out<A>(&mut self, tag: u32, answers: &mut Answers<A>) {
         let has_route =
             self.pending.get(tag as usize).is_some_and(|pending| self.route(pending.op.key()).is_some());
@@ -74,8 +75,8 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// Disconnects nodes that are silent although they owe replies for partitions that another node has taken over: a node that
-    /// was stopped or cut off never sends them.
+    /// Disconnects nodes that are silent although they owe replies for partitions that another node has taken
+    /// over: a node that was stopped or cut off never sends them.
     fn disconnect_silent(&mut self, now_us: u64) {
         let timeout_us = self.limits.superseded_timeout_us;
         let silent = self.links.iter().filter(|(_, link)| {

@@ -52,8 +52,8 @@ impl<O: Operation> Session<O> {
         self.topology.as_ref().is_some_and(|topology| topology.node(node).is_some())
     }
 
-    /// Handles a topology from any node. If it is newer and differs, operations that are not in flight are routed again.
-    /// Returns whether it did.
+    /// Handles a topology from any node. If it is newer and differs, operations that are not in flight are
+    /// routed again. Returns whether it did.
     pub fn handle_topology(&mut self, topology: Topology, now_us: u64) -> bool {
         let is_ours = self.identity.is_some_and(|identity| identity.cluster == topology.cluster);
         let is_newer = self.topology.as_ref().is_none_or(|before| before.version < topology.version);
@@ -72,7 +72,8 @@ impl<O: Operation> Session<O> {
         is_changed
     }
 
-    /// Routes queued and misrouted operations by the new topology, and removes the links of nodes that have left.
+    /// Routes queued and misrouted operations by the new topology, and removes the links of nodes that have
+    /// left.
     fn reroute(&mut self) {
         let mut tags = self.drain_queues();
         let is_gone = |link: &Link| !link.is_open && !self.is_listed(link.node);

@@ -9,8 +9,8 @@ use crate::types::NodeId;
 #[derive(Clone, Debug, Default)]
 pub struct Loads {
     nodes: BTreeMap<NodeId, Load>,
-    /// By (primary's node, other node): the number of partitions that have a replica on the other node. Without a third
-    /// replica, that node takes all of them over when the first fails.
+    /// By (primary's node, other node): the number of partitions that have a replica on the other node.
+    /// Without a third replica, that node takes all of them over when the first fails.
     pairs: BTreeMap<(NodeId, NodeId), usize>,
     zones: Zones,
 }
@@ -50,9 +50,9 @@ impl Loads {
         self.nodes.iter().min_by_key(least).map(|(node, _)| *node)
     }
 
-    /// The node for one more replica of a partition, among those that hold none of it. Prefers the zone with the fewest
-    /// replicas of the partition, then the node with the fewest replicas, then the one that backs up the fewest
-    /// partitions of that primary.
+    /// The node for one more replica of a partition, among those that hold none of it. Prefers the zone with
+    /// the fewest replicas of the partition, then the node with the fewest replicas, then the one that backs
+    /// up the fewest partitions of that primary.
     pub fn next_replica(&self, primary: NodeId, holders: &[NodeId]) -> Option<NodeId> {
         let shared = |node| self.pairs.get(&(primary, node)).copied().unwrap_or_default();
         let least = |(node, load): &(&NodeId, &Load)| {

@@ -1,8 +1,8 @@
 //! PURE: maps keys to partitions, and partitions to nodes.
 //!
-//! [`partition_of`] routes every key. [`Loads`] chooses the nodes for new replicas, [`share`] chooses primaries among
-//! several candidates, and [`rebalance`] plans the moves when nodes join or leave. Replicas of one partition are kept
-//! in different [`Zones`] first, and spread evenly second.
+//! [`partition_of`] routes every key. [`Loads`] chooses the nodes for new replicas, [`share`] chooses
+//! primaries among several candidates, and [`rebalance`] plans the moves when nodes join or leave. Replicas
+//! of one partition are kept in different [`Zones`] first, and spread evenly second.
 
 mod loads;
 mod rebalance;

@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::{NodeId, cold_sort_by_key};
 
-/// Assigns each item to one of its choices, so that the loads end as even as possible. An item without a choice gets no
-/// node. `loads` is updated with the assignment.
+/// Assigns each item to one of its choices, so that the loads end as even as possible. An item without a
+/// choice gets no node. `loads` is updated with the assignment.
 ///
-/// Each item first goes to the least loaded of its choices. Then items are moved along augmenting paths, from a node to
-/// one with at least two fewer. When no such path is left, no other assignment is more even.
+/// Each item first goes to the least loaded of its choices. Then items are moved along augmenting paths, from
+/// a node to one with at least two fewer. When no such path is left, no other assignment is more even.
 pub fn share(loads: &mut BTreeMap<NodeId, usize>, choices: &[Vec<NodeId>]) -> Vec<Option<NodeId>> {
     let mut given = vec![None; choices.len()];
     share_rest(loads, choices, &mut given);
     given
 }
 
-/// Like [`share`], where some items are already assigned and counted in `loads`. They move only if that is more even.
+/// Like [`share`], where some items are already assigned and counted in `loads`. They move only if that is
+/// more even.
 pub(super) fn share_rest(
     loads: &mut BTreeMap<NodeId, usize>,
     choices: &[Vec<NodeId>],
@@ -49,8 +50,8 @@ fn heaviest_first(loads: &BTreeMap<NodeId, usize>) -> Vec<NodeId> {
     nodes
 }
 
-/// An augmenting path from `from` to a node with at least two fewer items: the items to move, each with its new node.
-/// The first of them moves to that node.
+/// An augmenting path from `from` to a node with at least two fewer items: the items to move, each with its
+/// new node. The first of them moves to that node.
 fn chain(
     loads: &BTreeMap<NodeId, usize>,
     choices: &[Vec<NodeId>],

@@ -12,7 +12,8 @@ use crate::{
 use embergrid_api::resource::provider::ProviderSpec;
 use embergrid_base::types::{Digest, Result};
 
-/// The local users, with the digests of their tokens, and the providers. A provider's users are recorded again when they log in.
+/// The local users, with the digests of their tokens, and the providers. A provider's users are recorded
+/// again when they log in.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Accounts {
     users: BTreeMap<String, (BTreeSet<Grant>, Digest)>,

@@ -1,4 +1,5 @@
-//! The metadata of one map of a backup (protocol rule 104): the map, its latest map, its bindings with their revisions, and their models.
+//! The metadata of one map of a backup (protocol rule 104): the map, its latest map, its bindings with their
+//! revisions, and their models.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +25,8 @@ pub struct MapTarget {
 }
 
 impl MapTarget {
-    /// The name in the cluster of the map, of its latest map, or of one of its bindings. Under another name, all have that as a prefix.
+    /// The name in the cluster of the map, of its latest map, or of one of its bindings. Under another name,
+    /// all have that as a prefix.
     fn rename(&self, former: &str) -> String {
         if self.map == self.name { former.to_owned() } else { format!("{}-{former}", self.name) }
     }
@@ -54,7 +56,8 @@ pub struct RestoredMap {
 }
 
 impl Metadata {
-    /// Takes out one map. Its sources and sinks are left out: their positions belong to the time of the backup.
+    /// Takes out one map. Its sources and sinks are left out: their positions belong to the time of the
+    /// backup.
     ///
     /// # Errors
     /// `not_found` if there is no such map; `invalid` for a latest map, or if a new name is not valid.
@@ -105,7 +108,8 @@ impl Metadata {
         }
     }
 
-    /// Copies the model versions of the bindings and revisions in `to`, with their aliases and reference data.
+    /// Copies the model versions of the bindings and revisions in `to`, with their aliases and reference
+    /// data.
     fn copy_models(&self, target: &MapTarget, to: &mut Stored) {
         let logged =
             to.revision_logs.values().flat_map(BTreeMap::values).filter_map(|revision| revision.live_model());

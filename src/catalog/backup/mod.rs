@@ -17,7 +17,8 @@ use super::{Catalog, RevisionBatch, resource::Stored};
 /// The most finished files in one step of a restore: less than 500 KB of JSON.
 const FILES_PER_STEP: usize = 5_000;
 
-/// The resources with their ids, which rows refer to. Users are in [`Accounts`], and authorities are left out.
+/// The resources with their ids, which rows refer to. Users are in [`Accounts`], and authorities are left
+/// out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Metadata {
     pub(super) stored: Stored,
@@ -29,7 +30,8 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Whether both define the same resources. The states and positions of connectors may differ, and so may jobs and backup schedules.
+    /// Whether both define the same resources. The states and positions of connectors may differ, and so may
+    /// jobs and backup schedules.
     pub(crate) fn has_same_definitions(&self, other: &Metadata) -> bool {
         let mut aligned = Metadata { next_job: self.next_job, ..other.clone() };
         aligned.stored.connectors.clone_from(&self.stored.connectors);
@@ -37,7 +39,8 @@ impl Metadata {
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
     }
 
-    /// The metadata of a backup that has begun with this, and has read its last rows under `last`. None if their definitions differ.
+    /// The metadata of a backup that has begun with this, and has read its last rows under `last`. None if
+    /// their definitions differ.
     ///
     /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster.
     pub fn up_to(&self, last: &Metadata) -> Option<Metadata> {
@@ -62,8 +65,8 @@ impl Metadata {
         &self.stored.maps
     }
 
-    /// Moves the finished files of all sources into steps that follow [`RestoreStep::Begin`]: together they may exceed the size
-    /// limit of a command.
+    /// Moves the finished files of all sources into steps that follow [`RestoreStep::Begin`]: together they
+    /// may exceed the size limit of a command.
     pub fn split_off_finished_files(&mut self, backup: u64) -> Vec<RestoreStep> {
         let mut steps = Vec::new();
         for (name, source) in &mut self.stored.connectors.sources {
@@ -107,7 +110,8 @@ pub enum RestoreStep {
         backup: u64,
         /// The map's metadata.
         map: Box<MapMetadata>,
-        /// For each map whose features await a backfill, by its id in the backup, the number of series that do not.
+        /// For each map whose features await a backfill, by its id in the backup, the number of series that
+        /// do not.
         ready_series: BTreeMap<MapId, usize>,
     },
     /// A source takes some of its finished files. It is idempotent.
@@ -128,7 +132,8 @@ pub enum RestoreStep {
     },
     /// All rows are there.
     End {
-        /// Compare-and-set: the restore that they belong to. Another client may have aborted it, and begun its own.
+        /// Compare-and-set: the restore that they belong to. Another client may have aborted it, and begun
+        /// its own.
         restoring: Arc<Restoring>,
         /// The accounts that a cluster gains if it is restored as a whole.
         accounts: Accounts,

@@ -1,4 +1,5 @@
-//! The reply to a definition that alters a map: each change, and what holds for the rows and windows that exist.
+//! The reply to a definition that alters a map: each change, and what holds for the rows and windows that
+//! exist.
 
 use embergrid_base::row::{
     Column, Expiry, duration,

@@ -36,8 +36,8 @@ pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
     Ok(())
 }
 
-/// The next revision of a binding, without former definitions. It takes the id of `present` if their scores mean the same, and its
-/// columns keep the quantities that they hold in `template`.
+/// The next revision of a binding, without former definitions. It takes the id of `present` if their scores
+/// mean the same, and its columns keep the quantities that they hold in `template`.
 pub(super) fn define(
     catalog: &mut Catalog,
     file: BindingFile,
@@ -66,7 +66,8 @@ pub(super) fn define(
         .with_version(version))
 }
 
-/// The names of the columns that the rules of a spec read. A rule that does not parse is refused when the binding is compiled.
+/// The names of the columns that the rules of a spec read. A rule that does not parse is refused when the
+/// binding is compiled.
 fn rule_columns(map: &Map, spec: &BindingSpec) -> impl Iterator<Item = String> {
     let rules = spec.decision.iter().flat_map(|decision| &decision.rules);
     let conditions = rules.filter_map(|rule| Predicate::parse(&rule.when, &map.scope()).ok());
@@ -101,8 +102,8 @@ fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion
     catalog.resolve(model).cloned()
 }
 
-/// Makes a binding the only owner of its columns: no other one may write them, and former definitions lose them. Its own keep
-/// those that hold its scores.
+/// Makes a binding the only owner of its columns: no other one may write them, and former definitions lose
+/// them. Its own keep those that hold its scores.
 pub(crate) fn claim_columns(catalog: &mut Catalog, name: &str) -> Result<()> {
     let binding = catalog.binding(name)?.clone();
     check_owner(catalog, &binding)?;
@@ -140,7 +141,8 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to put outcomes or reasons into a column that holds other values of the binding: stored rows would keep those.
+/// Refuses to put outcomes or reasons into a column that holds other values of the binding: stored rows would
+/// keep those.
 fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
     let check = |what: &str, column_of: fn(&BindingSpec) -> Option<&String>| {
         let moved = column_of(after).filter(|column| column_of(before) != Some(*column));

@@ -80,7 +80,8 @@ fn add_learner(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) ->
 /// not be promoted any more (rule 4). When it is complete, learners are not needed.
 fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()> {
     if !catalog.has_primary_up(next) {
-        // A failed primary keeps its role only while it is alone. With another in-sync replica it would have to be replaced.
+        // A failed primary keeps its role only while it is alone. With another in-sync replica it would have
+        // to be replaced.
         return Err(Error::conflict("its primary is marked as down"));
     }
     let Configuration { learners, eligible, .. } = &mut *next;

@@ -124,7 +124,8 @@ fn resume(catalog: &mut Catalog, id: ConnectorId, skip: bool) -> Change {
         return Ok((Response::Done, false));
     }
     match &mut entry {
-        // A pending seek stays. Its task compares the old generations to find the watermarks that were given up.
+        // A pending seek stays. Its task compares the old generations to find the watermarks that were given
+        // up.
         Entry::Source(source) if skip => source.seek = source.seek.or(Some(Seek::Skip)),
         Entry::Source(source) if source.seek == Some(Seek::Skip) => {}
         Entry::Source(source) => source.generations = catalog.generations(),
@@ -175,8 +176,9 @@ fn source_of_task(catalog: &Catalog, task: TaskId) -> Result<Source> {
     Ok(source)
 }
 
-/// Starts the replay of the history that a source is about to load, or joins the backfill that is under way. The job exists before
-/// the first row does, so no failure can leave rows without one. It waits until the source has read its table.
+/// Starts the replay of the history that a source is about to load, or joins the backfill that is under way.
+/// The job exists before the first row does, so no failure can leave rows without one. It waits until the
+/// source has read its table.
 fn begin_history(catalog: &mut Catalog, task: TaskId, at: Timestamp) -> Change {
     let source = source_of_task(catalog, task)?;
     if let Some(replay) = NewJob::replay(catalog.map(&source.spec.map)?, at) {

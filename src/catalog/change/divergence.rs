@@ -1,4 +1,5 @@
-//! Replicas whose disks are behind, and copies that return with more than their partition has (protocol rule 46).
+//! Replicas whose disks are behind, and copies that return with more than their partition has (protocol rule
+//! 46).
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use super::{
 };
 use crate::{Catalog, Configuration, Divergence, FormerHolder, Keep, Response, connector::GIVEN_UP};
 
-/// Promotes the copy on a node that has more than the primary. Safe because only the primary proposes this, before it serves.
+/// Promotes the copy on a node that has more than the primary. Safe because only the primary proposes this,
+/// before it serves.
 pub(super) fn yield_to(
     catalog: &mut Catalog,
     next: &mut Configuration,
@@ -60,8 +62,9 @@ pub(super) fn remove_stale(catalog: &mut Catalog, next: &mut Configuration, join
     Ok(())
 }
 
-/// Lets the primary go on from `end` without the copies outside the in-sync set. Each is compared with that before it returns.
-/// If all in-sync replicas are in stale data directories, the primary is distrusted instead.
+/// Lets the primary go on from `end` without the copies outside the in-sync set. Each is compared with that
+/// before it returns. If all in-sync replicas are in stale data directories, the primary is distrusted
+/// instead.
 pub(super) fn waive(catalog: &Catalog, next: &mut Configuration, end: Position) -> Result<()> {
     if next.is_lost() {
         return Err(Error::conflict("it has no primary"));

@@ -1,5 +1,5 @@
-//! The evolution of a map's labels, context and computed columns. Like rolling features, they are added, retired and revived, and
-//! never redefined (protocol rules 66 to 68).
+//! The evolution of a map's labels, context and computed columns. Like rolling features, they are added,
+//! retired and revived, and never redefined (protocol rules 66 to 68).
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ use crate::{Catalog, Map};
 
 const NEW_NAME_HINT: &str = "stored rows may hold its values: give the new definition a new name";
 
-/// The enrichment after a file: parts that it lacks are retired, and its new ones appended. `next` is the id of the next schema.
+/// The enrichment after a file: parts that it lacks are retired, and its new ones appended. `next` is the id
+/// of the next schema.
 pub(super) fn evolve(present: &Enrichment, asked: &Enrichment, next: SchemaId) -> Result<Enrichment> {
     if let Some(label) = present.labels.iter().find(|label| !asked.labels.contains(label)) {
         return Err(
@@ -108,7 +109,8 @@ pub(super) fn check_owners(rolling: Option<&Rolling>, enrichment: &Enrichment) -
     Ok(())
 }
 
-/// Refuses a new label whose time column exists already. Nobody has checked its stored values, and each would count as an event.
+/// Refuses a new label whose time column exists already. Nobody has checked its stored values, and each would
+/// count as an event.
 pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, asked: &Enrichment) -> Result<()> {
     let is_bool = |label: &&String| schema.named(label).is_none_or(|column| column.kind == Kind::Bool);
     let new = asked.labels.iter().filter(|label| !present.labels.contains(label)).filter(is_bool);
@@ -124,7 +126,8 @@ pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, asked: &En
     }
 }
 
-/// Refuses a label that the lookup of another map copies. The error does not name that map, which the user may have no grant for.
+/// Refuses a label that the lookup of another map copies. The error does not name that map, which the user
+/// may have no grant for.
 pub(super) fn check_labels_not_copied(catalog: &Catalog, map: &Map) -> Result<()> {
     let Some(schema) = map.schema().filter(|_| !map.enrichment.labels.is_empty()) else { return Ok(()) };
     let lookups = catalog.maps().flat_map(|other| other.enrichment.lookups());

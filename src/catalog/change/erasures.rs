@@ -14,7 +14,8 @@ use crate::{Catalog, Erasure, JobStage, JobState, JobTally, JobTask};
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];
 
-/// The erasure of exactly these entities that is still removing rows. A repeat joins it unchanged, so that retries cannot delay it.
+/// The erasure of exactly these entities that is still removing rows. A repeat joins it unchanged, so that
+/// retries cannot delay it.
 pub(super) fn twin(catalog: &Catalog, map: MapId, subjects: &Subjects) -> Option<JobId> {
     let mut running = catalog
         .jobs()
@@ -33,7 +34,8 @@ impl Erasure {
     }
 }
 
-/// Records the counts of a stage that all partitions have finished, and prepares the next. Returns whether they must cut over.
+/// Records the counts of a stage that all partitions have finished, and prepares the next. Returns whether
+/// they must cut over.
 pub(super) fn end_stage(
     catalog: &mut Catalog,
     id: JobId,

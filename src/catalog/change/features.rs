@@ -1,4 +1,5 @@
-//! The evolution of a map's rolling features: they are added and retired, and never changed (protocol rules 36 and 52).
+//! The evolution of a map's rolling features: they are added and retired, and never changed (protocol rules
+//! 36 and 52).
 
 use embergrid_base::{
     row::{
@@ -8,10 +9,12 @@ use embergrid_base::{
     types::{Error, Result, SchemaId, cold_sort_by_key},
 };
 
-/// The most features that a map has ever had. Each retired one takes a byte or two of every window state and event.
+/// The most features that a map has ever had. Each retired one takes a byte or two of every window state and
+/// event.
 const MAX_EVER_ADDED: usize = 4 * MAX_FEATURES;
 
-/// The features after a file: those that it lacks are retired, and its new ones appended. `next` is the id of the next schema.
+/// The features after a file: those that it lacks are retired, and its new ones appended. `next` is the id of
+/// the next schema.
 pub(super) fn evolve(
     present: Option<&Rolling>,
     asked: Option<&Rolling>,

@@ -50,7 +50,8 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
     }
 }
 
-/// Refuses a node without which restarted partitions have gone on: only its copies can show that theirs were old.
+/// Refuses a node without which restarted partitions have gone on: only its copies can show that theirs were
+/// old.
 fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
     if catalog.configurations.iter().any(|held| held.needs_copy_of(node)) {
         return Err(Error::conflict(format!(

@@ -54,8 +54,8 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     }
 }
 
-/// Each class of jobs has limits of its own. Any reader may start backtests, and must not displace the jobs of administrators.
-/// Nor must the verifications that a schedule starts.
+/// Each class of jobs has limits of its own. Any reader may start backtests, and must not displace the jobs
+/// of administrators. Nor must the verifications that a schedule starts.
 fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
     let class = |task: &JobTask| match task {
         JobTask::Backtest { .. } | JobTask::Erase(_) | JobTask::Verify { .. } => Some(discriminant(task)),
@@ -67,7 +67,8 @@ fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
 fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
     let alike = || active(catalog).filter(|job| is_same_class(&job.task, &new.task));
     match new.task {
-        // An erasure must not wait for the users of other maps, and spends most of its time waiting for a purge.
+        // An erasure must not wait for the users of other maps, and spends most of its time waiting for a
+        // purge.
         JobTask::Erase(_) => {
             let own = alike().filter(|job| job.map_name == new.map).count();
             return check_limit("unfinished erasures of this map", own, MAX_JOBS);
@@ -130,7 +131,8 @@ fn remove_old_jobs(catalog: &mut Catalog, new: &Job) {
     );
     let mut limit = MAX_JOBS;
 
-    // The metrics and the schedule of a map rest on its last verification, so those of other maps must not displace it.
+    // The metrics and the schedule of a map rest on its last verification, so those of other maps must not
+    // displace it.
     if new.is_verification() {
         ended.retain(|old| old.map == new.map || catalog.map_by_id(old.map).is_none());
         limit = MAX_VERIFICATIONS_OF_A_MAP;
@@ -173,8 +175,8 @@ fn check_scoring(catalog: &Catalog, map: &Map, name: &str) -> Result<BindingId> 
     Err(conflict(twin, format!("scores `{}` under `{name}` already: it is {}", map.name, twin.state)))
 }
 
-/// Pins the version of a processor. An update that equals an unfinished one is refused: it is most likely a retry, and would update
-/// each row twice.
+/// Pins the version of a processor. An update that equals an unfinished one is refused: it is most likely a
+/// retry, and would update each row twice.
 fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition: &str) -> Result<()> {
     match update {
         RowUpdate::Set(text) => check_length("update", text)?,
@@ -188,7 +190,8 @@ fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition:
     Err(conflict(twin, format!("makes this update of `{}` already: it is {}", map.name, twin.state)))
 }
 
-/// Compares two updates, apart from their users, their mode, the versions of their processor and the spelling of their SQL.
+/// Compares two updates, apart from their users, their mode, the versions of their processor and the spelling
+/// of their SQL.
 fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
     let JobTask::Update { update: other, .. } = &job.task else { return false };
     let is_same = match (update, other) {
@@ -201,7 +204,8 @@ fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
     is_same && is_same_sql(condition, job.condition.as_deref().unwrap_or("TRUE"))
 }
 
-/// An unfinished backfill of the map is the answer if it does all that is asked for, and is taken over otherwise.
+/// An unfinished backfill of the map is the answer if it does all that is asked for, and is taken over
+/// otherwise.
 fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: bool, new: NewJob) -> Change {
     if confirms && map.rolling.is_none() {
         return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
@@ -212,7 +216,8 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
         _ => (&[][..], confirms),
     };
     let mut features = map.features_added(None);
-    // A request without features joins the backfill under way, which may have ended since the request was made.
+    // A request without features joins the backfill under way, which may have ended since the request was
+    // made.
     let joins_too_late =
         asked.is_empty() && earlier.is_none() && !recompute && map.enrichment.sections.is_empty();
     features.retain(|name| joins_too_late || asked.contains(name) || begun.contains(name));
@@ -279,7 +284,8 @@ fn start_verification(catalog: &mut Catalog, map: &Map, new: NewJob) -> Change {
     add(catalog, new, &[JobStage::VerifyRows, JobStage::VerifyStates], None)
 }
 
-/// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been loaded since.
+/// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been
+/// loaded since.
 fn join(job: &mut Job, rows: u64) -> Change {
     if job.stage == JobStage::Replay {
         jobs::next_round(job);

@@ -1,4 +1,5 @@
-//! Jobs after their start: pause, resume, cancel, progress. The commands carry the time, so that applying them is deterministic.
+//! Jobs after their start: pause, resume, cancel, progress. The commands carry the time, so that applying
+//! them is deterministic.
 
 use std::sync::Arc;
 
@@ -9,8 +10,9 @@ use crate::{
 use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 use embergrid_definitions::rolling::Horizons;
 
-/// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost its positions with the
-/// rows, so none is updated twice (protocol rule 83). A rebuild may have read rows that are gone (rule 91), and erased rows may be back (rule 95).
+/// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost
+/// its positions with the rows, so none is updated twice (protocol rule 83). A rebuild may have read rows
+/// that are gone (rule 91), and erased rows may be back (rule 95).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
     let generations = sum_of_generations(catalog);
     let restarts = |job: &Job| job.is_update() || job.is_rebuild() || job.erasure().is_some();
@@ -61,8 +63,8 @@ fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: Timestamp) 
     Ok(paused)
 }
 
-/// Shows why a running job makes no progress, until it finishes a partition. An update is paused: it must not change rows at
-/// a time that nobody has chosen.
+/// Shows why a running job makes no progress, until it finishes a partition. An update is paused: it must not
+/// change rows at a time that nobody has chosen.
 fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
     let job = catalog.job(id)?;
     let state = job.state;
@@ -77,7 +79,8 @@ fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Chang
 
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
-    // A backtest or a verification leaves no rows half changed, and if paused would take the place of another for ever.
+    // A backtest or a verification leaves no rows half changed, and if paused would take the place of another
+    // for ever.
     fail(catalog, |job| (job.is_backtest() || job.is_verification()) && is_affected(job), reason);
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
         // The command has no time, so the time since the last start or resume is not counted.
@@ -153,14 +156,16 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     let job = job_mut(catalog, id)?;
     job.pause_reason.take_if(|_| job.state == JobState::Running);
     for part in parts {
-        // A part has the findings of other partitions too, so they count even if another node has finished its own meanwhile.
+        // A part has the findings of other partitions too, so they count even if another node has finished
+        // its own meanwhile.
         job.findings.merge(&part.findings);
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
             job.result = job.result.take().or_else(|| part.result.clone());
             job.changed_rows.extend_from_slice(&part.changed_rows);
             job.horizons.merge(&part.horizons);
-            // A row error that made a partition fail replaces any earlier one, so that the job shows its cause.
+            // A row error that made a partition fail replaces any earlier one, so that the job shows its
+            // cause.
             job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
             job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
@@ -208,8 +213,8 @@ fn end_stage(job: &mut Job, at: Timestamp) {
     }
 }
 
-/// Lets new rows read the features of sections up to `level`, as far as their windows do not reach back to the `horizons` of
-/// their seed. Returns whether the map has changed.
+/// Lets new rows read the features of sections up to `level`, as far as their windows do not reach back to
+/// the `horizons` of their seed. Returns whether the map has changed.
 fn make_ready(catalog: &mut Catalog, id: MapId, level: SchemaId, horizons: &Horizons) -> bool {
     let Some(map) = catalog.stored.maps.get_mut(&id) else { return false };
     let Some(schema) = map.schema().cloned() else { return false };
@@ -267,7 +272,8 @@ pub(super) fn job_mut(catalog: &mut Catalog, id: JobId) -> Result<&mut Job> {
     jobs_mut(catalog, move |job| job.id == id).next().ok_or_else(missing)
 }
 
-/// The response for a job that has a new state. Partitions must know the state of an update, so they cut over to it.
+/// The response for a job that has a new state. Partitions must know the state of an update, so they cut over
+/// to it.
 pub(super) fn entered(catalog: &mut Catalog, id: JobId) -> Change {
     catalog.jobs_version.0 += 1;
     let job = catalog.job(id)?;

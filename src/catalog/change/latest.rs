@@ -1,5 +1,5 @@
-//! Latest maps (protocol rule 101). `[rolling.latest]` of another map, the *parent*, creates and extends one. Declaration and map
-//! exist together or not at all, so a latest map never misses an event.
+//! Latest maps (protocol rule 101). `[rolling.latest]` of another map, the *parent*, creates and extends one.
+//! Declaration and map exist together or not at all, so a latest map never misses an event.
 
 use std::sync::Arc;
 
@@ -59,7 +59,8 @@ pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The definition of a latest map. All its columns but the event time are nullable, so that any can be added later.
+/// The definition of a latest map. All its columns but the event time are nullable, so that any can be added
+/// later.
 fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
     let missing = || Error::internal("a map with rolling features has no entity");
     let schema = parent.schema().ok_or_else(missing)?;
@@ -91,7 +92,8 @@ fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
     Ok(column.kind)
 }
 
-/// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be applied.
+/// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be
+/// applied.
 pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
     let key_name = map.key_name.clone();
     let key_kind = map.key_kind;

@@ -102,8 +102,8 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and change `max_memory` and the settings of
-/// expiry, `[rolling]` and `[context]`. Anything else is a conflict.
+/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and
+/// change `max_memory` and the settings of expiry, `[rolling]` and `[context]`. Anything else is a conflict.
 pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;

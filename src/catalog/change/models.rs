@@ -131,8 +131,8 @@ pub(crate) fn follow_aliases(catalog: &mut Catalog, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to move a binding to a version with further features, unless the user may read its map. The scores of such a version
-/// could reveal columns that the author of the binding has never given to the model.
+/// Refuses to move a binding to a version with further features, unless the user may read its map. The scores
+/// of such a version could reveal columns that the author of the binding has never given to the model.
 pub(crate) fn check_new_features(before: &Catalog, after: &Catalog, user: Option<&User>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
     for binding in after.bindings() {
@@ -190,7 +190,8 @@ pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
     catalog.stored.models.remove(name);
     revision_log::orphan(catalog, name);
-    // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
+    // Another model may take the name and its version numbers, and has not computed the scores that rows
+    // still have.
     let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
     for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {
         if former.model == name {

@@ -120,8 +120,8 @@ fn admit(catalog: &mut Catalog, node: &Node) -> Change {
     Ok((Response::Started { incarnation, new_generation: false }, false))
 }
 
-/// A member that is down and holds nothing, and so can be forgotten. Such members accumulate, because a node without a
-/// data directory gets a new id at each start.
+/// A member that is down and holds nothing, and so can be forgotten. Such members accumulate, because a node
+/// without a data directory gets a new id at each start.
 fn forgettable(catalog: &Catalog) -> Option<NodeId> {
     let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
     let silent = catalog.members.values().filter(|member| !member.is_up());
@@ -180,8 +180,9 @@ pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Inc
     Ok((Response::Node { changed }, false))
 }
 
-/// Drains a node because of its bad links, or ends the drain (rule 106). Its replicas stay in sync until they are moved
-/// as in any drain: the primaries have removed the backups that they cannot reach, so it often has last copies.
+/// Drains a node because of its bad links, or ends the drain (rule 106). Its replicas stay in sync until they
+/// are moved as in any drain: the primaries have removed the backups that they cannot reach, so it often has
+/// last copies.
 pub(super) fn set_link_fault(
     catalog: &mut Catalog,
     node: NodeId,

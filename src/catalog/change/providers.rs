@@ -10,7 +10,8 @@ use crate::{
 use embergrid_api::resource::provider::ProviderSpec;
 use embergrid_base::types::{Class, Error, Result};
 
-/// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other users.
+/// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other
+/// users.
 pub(crate) fn apply(catalog: &mut Catalog, name: &str, spec: ProviderSpec) -> Result<()> {
     if catalog.providers.get(name).is_some_and(|present| present.spec.issuer != spec.issuer) {
         remove(catalog, name)?;
@@ -77,7 +78,8 @@ pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change 
     Ok((Response::User { changed: true }, true))
 }
 
-/// At the limit, forgets the user with the oldest record among those who own nothing. Its next request records it again.
+/// At the limit, forgets the user with the oldest record among those who own nothing. Its next request
+/// records it again.
 fn make_room(catalog: &Catalog, provider: &mut Provider) -> Result<()> {
     let owns_nothing = |id: UserId| {
         catalog.jobs().all(|job| job.owner != Some(id) || job.state.is_over())

@@ -1,4 +1,5 @@
-//! Restarts of nodes with disks, and the recovery of partitions that have no complete replica left (protocol rules 39 to 42).
+//! Restarts of nodes with disks, and the recovery of partitions that have no complete replica left (protocol
+//! rules 39 to 42).
 
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use embergrid_base::{
 use super::reset::{fresh_replica, renewed};
 use crate::{Catalog, Configuration, FormerHolder, FoundReplica, GenerationStart, Integrity, Offer};
 
-/// The seqs that a recovery skips: more than a partition can have used beyond any copy of it, which is a year at 35,000 entries
-/// a second. So no ceiling has to be synced in advance.
+/// The seqs that a recovery skips: more than a partition can have used beyond any copy of it, which is a year
+/// at 35,000 entries a second. So no ceiling has to be synced in advance.
 pub(super) const SKIPPED_SEQS: u64 = 1 << 40;
 
 /// A node has restarted and found this on its disk. Returns whether anything changed.
@@ -36,7 +37,8 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     let has = |generation| found.generation == Some(generation);
     match held.start.inherited {
         Some(inherited) if !has(inherited.generation) && !has(held.generation) => Integrity::Damaged,
-        // Another copy of the generation before would pass for the inherited one: both begin at the same position.
+        // Another copy of the generation before would pass for the inherited one: both begin at the same
+        // position.
         Some(inherited) if !has(held.generation) && found.end.is_some_and(|end| end != inherited) => {
             Integrity::Damaged
         }
@@ -44,15 +46,16 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     }
 }
 
-/// A complete replica keeps its role. A primary begins a new tenure: it may have sent entries that it had not logged.
+/// A complete replica keeps its role. A primary begins a new tenure: it may have sent entries that it had not
+/// logged.
 fn resume(held: &mut Configuration, node: NodeId) {
     if held.primary_node() == Some(node) {
         held.promote(node);
     }
 }
 
-/// An incomplete replica becomes a former holder. If it was the last one, a recovery begins, unless it is damaged: then more than
-/// the promised second may be missing, which only an operator can accept.
+/// An incomplete replica becomes a former holder. If it was the last one, a recovery begins, unless it is
+/// damaged: then more than the promised second may be missing, which only an operator can accept.
 fn depart(held: &mut Configuration, node: NodeId, integrity: Integrity) {
     held.remove_node(node);
     held.remember(node);

@@ -1,7 +1,7 @@
 //! Creates a new cluster from the catalog of one node, after most others have lost their data directories.
 //!
-//! The node's log may lack the last commands of the old cluster, although its rows and its clients may reflect them.
-//! So every counter skips ahead, and no id or version of the old cluster is reused.
+//! The node's log may lack the last commands of the old cluster, although its rows and its clients may
+//! reflect them. So every counter skips ahead, and no id or version of the old cluster is reused.
 
 use std::sync::Arc;
 
@@ -9,14 +9,15 @@ use super::bump_placement;
 use crate::{Catalog, Configuration, Inventory, Member};
 use embergrid_base::types::{Error, NodeId, Result};
 
-/// The amount by which the catalog's version, the generations of partitions, and the ids of definitions and jobs, skip ahead.
+/// The amount by which the catalog's version, the generations of partitions, and the ids of definitions and
+/// jobs, skip ahead.
 const SKIPPED_IDS: u32 = 1_000;
 /// The amount by which session ids skip ahead.
 const SKIPPED_SESSIONS: u64 = 1 << 32;
 
 impl Catalog {
-    /// Makes this the catalog of a new cluster whose only member is `survivor`. Partitions of which it has no current replica are
-    /// lost. The new id keeps the former members out.
+    /// Makes this the catalog of a new cluster whose only member is `survivor`. Partitions of which it has no
+    /// current replica are lost. The new id keeps the former members out.
     pub fn regroup(&mut self, survivor: NodeId, cluster: u64) -> Result<()> {
         if self.member(survivor).is_none() {
             return Err(Error::conflict(format!("the node {survivor} is not a member of its cluster"))
@@ -38,7 +39,8 @@ impl Catalog {
     }
 }
 
-/// Removes all other nodes. If the survivor's copy is known to be behind, only an operator can accept it (protocol rule 41).
+/// Removes all other nodes. If the survivor's copy is known to be behind, only an operator can accept it
+/// (protocol rule 41).
 fn keep_only(held: &mut Configuration, survivor: NodeId) {
     if held.in_sync.iter().chain(&held.eligible).any(|replica| replica.node == survivor) {
         held.promote(survivor);
@@ -53,8 +55,9 @@ fn keep_only(held: &mut Configuration, survivor: NodeId) {
     held.begin_epoch();
 }
 
-/// At the survivor's first start, has its complete replicas begin a new generation, whose versions leap (protocol rule 42): the
-/// old cluster may have gone on without it. Not earlier, because only the start tells which replicas are damaged.
+/// At the survivor's first start, has its complete replicas begin a new generation, whose versions leap
+/// (protocol rule 42): the old cluster may have gone on without it. Not earlier, because only the start tells
+/// which replicas are damaged.
 pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Option<&Inventory>) {
     if !std::mem::take(&mut catalog.is_forced) || !catalog.member(survivor).is_some_and(Member::is_durable) {
         return;
@@ -66,7 +69,8 @@ pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Opti
             held.remember(survivor);
             held.is_recovering = true;
         }
-        // The survivor's marks may name a generation that its catalog lacks. Events below a mark would be skipped (rule 64).
+        // The survivor's marks may name a generation that its catalog lacks. Events below a mark would be
+        // skipped (rule 64).
         held.generation.0 = held.generation.0.saturating_add(SKIPPED_IDS);
         held.begin_epoch();
     }

@@ -7,7 +7,8 @@ use super::{
 use crate::{Catalog, Member, Response, Restart};
 use embergrid_base::{mutant::Mutant, types::NodeId};
 
-/// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is stopping too.
+/// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is
+/// stopping too.
 pub(super) fn begin(catalog: &mut Catalog, restart: Restart) -> Change {
     let member = member_at(catalog, restart.node, restart.incarnation)?;
     if member.draining {

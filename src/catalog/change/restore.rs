@@ -40,8 +40,8 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
     Ok((Response::Done, true))
 }
 
-/// Refuses definitions, jobs and the commands of connectors while a restore is open: the rows that are yet to come need the backup's definitions.
-/// The restore of one map refuses only those that concern it.
+/// Refuses definitions, jobs and the commands of connectors while a restore is open: the rows that are yet to
+/// come need the backup's definitions. The restore of one map refuses only those that concern it.
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
     let Some(restoring) = &catalog.restoring else { return Ok(()) };
     let is_refused = command.changes_data_resources()
@@ -81,7 +81,8 @@ fn check_empty(catalog: &Catalog) -> Result<()> {
     Ok(())
 }
 
-/// No resources. The ids of splits stay used, because a partition that is behind may still have their watermarks.
+/// No resources. The ids of splits stay used, because a partition that is behind may still have their
+/// watermarks.
 fn emptied(stored: &Stored) -> Stored {
     let connectors = Connectors { last_id: stored.connectors.last_id, ..Connectors::default() };
     Stored { connectors, ..Stored::default() }
@@ -154,7 +155,8 @@ fn close(catalog: &mut Catalog) -> Result<Arc<Restoring>> {
     catalog.restoring.take().ok_or_else(|| Error::conflict("no backup is being restored"))
 }
 
-/// The accounts come in the step that begins to serve the rows. Earlier, they would lock out the client that restores.
+/// The accounts come in the step that begins to serve the rows. Earlier, they would lock out the client that
+/// restores.
 fn end(catalog: &mut Catalog, accounts: &Accounts) -> Result<()> {
     let mut next = catalog.clone();
     if close(&mut next)?.fills_cluster() {
@@ -164,8 +166,9 @@ fn end(catalog: &mut Catalog, accounts: &Accounts) -> Result<()> {
     Ok(())
 }
 
-/// Drops all definitions, which are those of the backup. New maps get new ids, because a partition that is behind may still
-/// have rows under the old ones. Only another restore uses them again: it begins with empty partitions.
+/// Drops all definitions, which are those of the backup. New maps get new ids, because a partition that is
+/// behind may still have rows under the old ones. Only another restore uses them again: it begins with empty
+/// partitions.
 fn abort(catalog: &mut Catalog) -> Result<()> {
     if let Some(restored) = &close(catalog)?.map {
         return restore_map::abort(catalog, restored);

@@ -60,7 +60,8 @@ fn check_names(catalog: &Catalog, part: &MapMetadata) -> Result<()> {
     })
 }
 
-/// Maps and bindings get new ids. Those of schemas and jobs are compared only within one map, so rows keep them, and later ones are higher.
+/// Maps and bindings get new ids. Those of schemas and jobs are compared only within one map, so rows keep
+/// them, and later ones are higher.
 fn take_ids(catalog: &mut Catalog, part: &MapMetadata) -> Result<RestoredMap> {
     let next = &mut catalog.next;
     let metadata = &part.metadata;
@@ -115,8 +116,8 @@ fn add_map(catalog: &mut Catalog, saved: &Map, restored: &RestoredMap) -> Result
     Ok(())
 }
 
-/// A binding keeps its model version. It is pinned, as by a rollback, if its alias has moved since; and in a copy under another
-/// name, whose candidate would otherwise keep that alias from moving.
+/// A binding keeps its model version. It is pinned, as by a rollback, if its alias has moved since; and in a
+/// copy under another name, whose candidate would otherwise keep that alias from moving.
 fn add_binding(catalog: &mut Catalog, saved: &Binding, restored: &RestoredMap) {
     let mut binding = saved.edited(&|one| {
         (one.id, one.map) = (restored.binding(one.id), restored.map(one.map));
@@ -133,7 +134,8 @@ fn add_binding(catalog: &mut Catalog, saved: &Binding, restored: &RestoredMap) {
     catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding));
 }
 
-/// Checks that the copied columns have the types that the map's copies have: the other map may have been defined again.
+/// Checks that the copied columns have the types that the map's copies have: the other map may have been
+/// defined again.
 fn check_lookups(catalog: &Catalog, map: &Map) -> Result<()> {
     let kind = |map: &Map, column: &str| Some(map.schema()?.named(column)?.kind);
     for lookup in map.enrichment.lookups() {
@@ -150,7 +152,8 @@ fn check_lookups(catalog: &Catalog, map: &Map) -> Result<()> {
     Ok(())
 }
 
-/// Whether a command has left the restored maps and their bindings as they were, and has added no job or resource that uses them.
+/// Whether a command has left the restored maps and their bindings as they were, and has added no job or
+/// resource that uses them.
 pub(super) fn is_untouched(restored: &RestoredMap, before: &Catalog, after: &Catalog) -> bool {
     restored.maps.values().all(|id| {
         let Some(map) = before.map_by_id(*id) else { return true };
@@ -164,7 +167,8 @@ pub(super) fn is_untouched(restored: &RestoredMap, before: &Catalog, after: &Cat
     })
 }
 
-/// Drops the restored maps and their bindings. Model versions stay, because other bindings may use them by now.
+/// Drops the restored maps and their bindings. Model versions stay, because other bindings may use them by
+/// now.
 pub(super) fn abort(catalog: &mut Catalog, restored: &RestoredMap) -> Result<()> {
     for id in restored.maps.values() {
         for binding in Vec::from_iter(catalog.bindings_of(*id).map(|binding| binding.name.clone())) {

@@ -168,8 +168,8 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// Makes a revision with the definition of the one before. It cannot be rolled back itself: a rollback is final, and a
-    /// repeated one must not go further.
+    /// Makes a revision with the definition of the one before. It cannot be rolled back itself: a rollback is
+    /// final, and a repeated one must not go further.
     fn revert(&mut self) -> Result<()> {
         let Binding { name, revision, previous, .. } = self.stable;
         let previous = previous.ok_or_else(|| {
@@ -187,7 +187,8 @@ impl Rollout<'_> {
         self.install(restored, format!("returned to revision {previous}"))
     }
 
-    /// Makes a revision with a pinned version the stable one. If it only has other rules, it follows the alias that the stable one does.
+    /// Makes a revision with a pinned version the stable one. If it only has other rules, it follows the
+    /// alias that the stable one does.
     fn install(&mut self, mut binding: Binding, event: String) -> Result<()> {
         let stable = self.stable;
         if stable.alias().is_some()
@@ -207,11 +208,13 @@ impl Rollout<'_> {
 }
 
 impl Catalog {
-    /// The next revision of a binding as a candidate, with its version pinned. It only takes an id from the catalog.
+    /// The next revision of a binding as a candidate, with its version pinned. It only takes an id from the
+    /// catalog.
     pub fn define_candidate(&mut self, stable: &Binding, source: &CandidateSource) -> Result<Binding> {
         let spec = stable.candidate_spec(source)?;
         check_interchangeable(&stable.spec, &spec)?;
-        // Under one id, the stable revision could not tell which columns the candidate's expressions have read.
+        // Under one id, the stable revision could not tell which columns the candidate's expressions have
+        // read.
         let same_id = Some(stable).filter(|stable| stable.spec.features == spec.features);
         let candidate =
             bindings::define(self, BindingFile { name: stable.name.clone(), spec }, same_id, Some(stable))?;

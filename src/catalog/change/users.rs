@@ -101,7 +101,8 @@ pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a command whose user was removed after it was authorized: the removal has missed its jobs and connectors.
+/// Refuses a command whose user was removed after it was authorized: the removal has missed its jobs and
+/// connectors.
 pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
     let author = match command {
         Command::Apply(ChangeSet { by, .. })

@@ -39,9 +39,11 @@ pub enum ConnectorCommand {
     Fail(TaskId, Error),
     /// The home task of a source opens and closes splits.
     Splits(TaskId, SplitChange),
-    /// The task of a table's source is about to load rows as history, at this time. It starts the backfill that replays them.
+    /// The task of a table's source is about to load rows as history, at this time. It starts the backfill
+    /// that replays them.
     LoadsHistory(TaskId, Timestamp),
-    /// The task of a table's source has no snapshot left to read, for a map with so many [written columns](super::Source::filled_columns).
+    /// The task of a table's source has no snapshot left to read, for a map with so many
+    /// [written columns](super::Source::filled_columns).
     Filled(TaskId, usize),
     /// Any task of a source reports the [labels](super::Source::labels) that its table has columns for.
     Labels(TaskId, BTreeSet<String>),
@@ -51,8 +53,8 @@ pub enum ConnectorCommand {
     Checkpoint(TaskId, Checkpoint),
 }
 
-/// The task that sends a command. The command is refused with `conflict` if the connector has a later resource version; and, unless it
-/// is a failure or reports labels, if another node should run the task.
+/// The task that sends a command. The command is refused with `conflict` if the connector has a later
+/// resource version; and, unless it is a failure or reports labels, if another node should run the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskId {
     /// The connector.

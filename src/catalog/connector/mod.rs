@@ -75,8 +75,9 @@ impl Connectors {
             && self.sinks.values().map(|one| &one.spec).eq(other.sinks.values().map(|one| &one.spec))
     }
 
-    /// Pauses the connectors of a backup that is restored into partitions of these generations. Resume tokens are positions in the
-    /// logs of the old cluster, and watermarks hold only for the same number of partitions.
+    /// Pauses the connectors of a backup that is restored into partitions of these generations. Resume tokens
+    /// are positions in the logs of the old cluster, and watermarks hold only for the same number of
+    /// partitions.
     pub(crate) fn pause_restored(&mut self, generations: &[Generation]) {
         for source in self.sources.values_mut().map(Arc::make_mut) {
             source.connector.state = RunState::Paused;
@@ -106,7 +107,8 @@ impl Connectors {
     }
 }
 
-/// The generation of no partition. An operator has accepted a copy that may lack records which upstream no longer has.
+/// The generation of no partition. An operator has accepted a copy that may lack records which upstream no
+/// longer has.
 pub(crate) const GIVEN_UP: Generation = Generation(0);
 
 /// The part that sources and sinks share.
@@ -122,7 +124,8 @@ pub struct Connector {
     pub dead_letters: MapId,
     /// The key that tells its own letters from other rows of that map.
     pub seal_key: crate::SealKey,
-    /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier resource versions is refused.
+    /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier
+    /// resource versions is refused.
     pub resource_version: u64,
     /// Whether it should run.
     pub state: RunState,
@@ -147,23 +150,27 @@ pub struct Source {
     pub connector: Connector,
     /// Its definition.
     pub spec: SourceSpec,
-    /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears it.
+    /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears
+    /// it.
     pub seek: Option<Seek>,
-    /// Whether it was last reset with `--force`. Its snapshot of a whole table then also inserts the events that may have
-    /// expired or been erased (protocol rule 98).
+    /// Whether it was last reset with `--force`. Its snapshot of a whole table then also inserts the events
+    /// that may have expired or been erased (protocol rule 98).
     pub is_forced: bool,
-    /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all rows are being read, and
-    /// falls behind when the map gains a column. Backfills [wait](Catalog::awaited_source) until it has caught up.
+    /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all
+    /// rows are being read, and falls behind when the map gains a column. Backfills
+    /// [wait](Catalog::awaited_source) until it has caught up.
     pub filled_columns: usize,
-    /// The labels that the source maps from columns of its table, and therefore owns (protocol rule 97). A spec does not list the
-    /// columns of its table, so the task reports them.
+    /// The labels that the source maps from columns of its table, and therefore owns (protocol rule 97). A
+    /// spec does not list the columns of its table, so the task reports them.
     #[serde(default)]
     pub labels: BTreeSet<String>,
     /// The open splits, in the order of their opening.
     pub splits: BTreeMap<SplitId, Split>,
-    /// The files that were read to their end, each with its identity and position. Only the source's own code reads them.
+    /// The files that were read to their end, each with its identity and position. Only the source's own code
+    /// reads them.
     pub finished: Arc<BTreeMap<u64, Arc<str>>>,
-    /// For each partition, the generation whose watermarks the source trusts, or 0 if an operator has given them up.
+    /// For each partition, the generation whose watermarks the source trusts, or 0 if an operator has given
+    /// them up.
     pub generations: Vec<Generation>,
 }
 
@@ -182,7 +189,8 @@ pub enum Seek {
 pub struct Split {
     /// Its name for users, such as `payments/3`.
     pub name: String,
-    /// Tells it from every other split, also from a namesake that was created later. Only the source's own code reads it.
+    /// Tells it from every other split, also from a namesake that was created later. Only the source's own
+    /// code reads it.
     pub identity: String,
     /// The least watermark of every partition: the records up to here are not read.
     pub start: Offset,
@@ -199,9 +207,11 @@ pub struct Sink {
     pub generation: u32,
     /// The start position of this generation.
     pub start: SinkStart,
-    /// The last checkpoint that a task has reported. The target has this sequence number or a later one, or it has lost it.
+    /// The last checkpoint that a task has reported. The target has this sequence number or a later one, or
+    /// it has lost it.
     pub checkpoint: Option<Checkpoint>,
-    /// Set by `resume --skip`: the next overrun or lost checkpoint does not fail the sink. The next reported checkpoint clears it.
+    /// Set by `resume --skip`: the next overrun or lost checkpoint does not fail the sink. The next reported
+    /// checkpoint clears it.
     pub may_skip: bool,
 }
 

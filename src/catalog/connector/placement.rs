@@ -1,7 +1,8 @@
 //! The nodes that run connectors (protocol rule 75).
 //!
-//! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its primary. So it fails
-//! over and is rebalanced with that partition. Splits that are merged share the home partition of their source.
+//! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its
+//! primary. So it fails over and is rebalanced with that partition. Splits that are merged share the home
+//! partition of their source.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,14 +31,16 @@ impl ConnectorSupport {
 }
 
 impl Source {
-    /// Whether the source merges its splits by event time (protocol rule 99). `map` is the map that it writes.
+    /// Whether the source merges its splits by event time (protocol rule 99). `map` is the map that it
+    /// writes.
     pub fn merges(&self, map: &Map) -> bool {
         map.rolling.is_some() && self.spec.write == WriteMode::Put && self.spec.order == Order::Time
     }
 }
 
 impl Catalog {
-    /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no node can run it.
+    /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no
+    /// node can run it.
     pub fn source_node(&self, source: &Source) -> Option<NodeId> {
         self.task_node(source.connector.id.0, &source.spec.connection)
     }
@@ -65,7 +68,8 @@ impl Catalog {
         self.task_node(sink.connector.id.0, &sink.spec.connection)
     }
 
-    /// A sink that a new or reset source has to wait for, because it would miss the first rows: it has not found its first position yet.
+    /// A sink that a new or reset source has to wait for, because it would miss the first rows: it has not
+    /// found its first position yet.
     pub fn awaited_sink(&self, source: &Source) -> Option<&Sink> {
         source.seek.filter(|seek| matches!(seek, Seek::To(_)))?;
         self.sinks().values().map(|sink| &**sink).find(|sink| {
@@ -74,7 +78,8 @@ impl Catalog {
         })
     }
 
-    /// The primary of the home partition, or of the next partition whose primary can use the connection. `home` counts modulo the partitions.
+    /// The primary of the home partition, or of the next partition whose primary can use the connection.
+    /// `home` counts modulo the partitions.
     pub(crate) fn task_node(&self, home: u64, connection: &str) -> Option<NodeId> {
         let connection = self.connection(connection).ok()?;
         let is_able = |member: &&Member| {

@@ -18,8 +18,9 @@ pub(crate) struct RereadRules<'a> {
 }
 
 impl RereadRules<'_> {
-    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: a merge orders only its own events,
-    /// while lookups, labels and the events of other writers are those of the present. The events of a table are loaded as history.
+    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: a merge orders only its own
+    /// events, while lookups, labels and the events of other writers are those of the present. The events of
+    /// a table are loaded as history.
     pub(crate) fn check_live(&self, start: Start) -> Result<()> {
         let enrichment = &self.map.enrichment;
         let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();
@@ -38,8 +39,8 @@ impl RereadRules<'_> {
         ))
     }
 
-    /// Refuses a start from which records may be read again after their rows have expired (protocol rule 28). The snapshot of
-    /// a table skips those by itself.
+    /// Refuses a start from which records may be read again after their rows have expired (protocol rule 28).
+    /// The snapshot of a table skips those by itself.
     pub(crate) fn check_repeats(&self, start: Start) -> Result<()> {
         if self.row_lifetime_ms().is_none() || self.spec.table.is_some() || !self.reads_backlog(start) {
             return Ok(());

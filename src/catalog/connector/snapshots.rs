@@ -1,7 +1,8 @@
 //! The snapshots of tables, as far as the rest of the catalog depends on them (protocol rule 98).
 //!
-//! A backfill reads the stored rows once. If it ran while a source is still loading them, or filling in a new column, the windows
-//! would lack those values for good. So the catalog knows how far each source has come, and backfills wait for it.
+//! A backfill reads the stored rows once. If it ran while a source is still loading them, or filling in a new
+//! column, the windows would lack those values for good. So the catalog knows how far each source has come,
+//! and backfills wait for it.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ impl Map {
 }
 
 impl NewJob {
-    /// The backfill that replays the rows which a source loads as history. None without context: those rows are then complete.
+    /// The backfill that replays the rows which a source loads as history. None without context: those rows
+    /// are then complete.
     pub fn replay(map: &Map, at: Timestamp) -> Option<Self> {
         if map.enrichment.sections.is_empty() {
             return None;
@@ -48,7 +50,8 @@ impl Catalog {
         self.sources_of(job.map).find(|source| source.spec.table.is_some() && source.filled_columns < columns)
     }
 
-    /// The warnings of an apply that adds columns to an event map, which sources then fill from the present state of their tables.
+    /// The warnings of an apply that adds columns to an event map, which sources then fill from the present
+    /// state of their tables.
     pub(crate) fn filled_column_warnings(&self, before: &Map, after: &Map) -> Vec<String> {
         let (Some(old), Some(new)) = (before.schema(), after.schema()) else { return Vec::new() };
         if before.id != after.id || !after.is_event_map() {

@@ -127,8 +127,8 @@ impl Kind for BackupSpec {
     }
 }
 
-/// Checks each schedule against its connection. No other schedule may share its directory, or it would delete its backups; and no
-/// other connection may reach it, or a source could read the rows of all maps.
+/// Checks each schedule against its connection. No other schedule may share its directory, or it would delete
+/// its backups; and no other connection may reach it, or a source could read the rows of all maps.
 pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
     let mut taken: Vec<(&str, PathBuf)> = Vec::new();
     for (name, schedule) in &catalog.stored.schedules {
@@ -166,7 +166,8 @@ pub(super) fn follow_connection(catalog: &mut Catalog, name: &str, spec: &Connec
     }
 }
 
-/// A directory of a connection, as a path that is the same through any connection. Only the name tells buckets apart.
+/// A directory of a connection, as a path that is the same through any connection. Only the name tells
+/// buckets apart.
 fn place(connection: &ConnectionSpec, directory: &str) -> PathBuf {
     PathBuf::from(match connection {
         ConnectionSpec::Files(files) => format!("files/{}/{directory}", files.directory),

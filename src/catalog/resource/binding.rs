@@ -73,7 +73,8 @@ impl Kind for BindingSpec {
         Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Define(&binding.spec.map)))
     }
 
-    /// Writers get the scores, so a binding runs the model on any input, and reveals the columns that it reads, also without an expression.
+    /// Writers get the scores, so a binding runs the model on any input, and reveals the columns that it
+    /// reads, also without an expression.
     fn to_refer<'a>(_: &Catalog, spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
         [Action::Define(&spec.map), Action::Read(&spec.map)]
             .into_iter()
@@ -177,7 +178,8 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
     changes
 }
 
-/// How a candidate differs from the stable revision. An outdated file differs in more than its author intends.
+/// How a candidate differs from the stable revision. An outdated file differs in more than its author
+/// intends.
 fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
     let pinned = stable.pinned_spec();
     if pinned == candidate.spec {
@@ -192,7 +194,8 @@ fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
     lines
 }
 
-/// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it unnoticed.
+/// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it
+/// unnoticed.
 fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
     match &after.left_alias {
         Some(alias) => Some(format!(

@@ -17,7 +17,8 @@ use embergrid_base::types::{
 
 /// The most resources in one apply, and the most documents.
 pub const MAX_APPLIED_RESOURCES: usize = 1024;
-/// The most bytes of checked specs in one command. They are longer than their documents: a feature has a copy for each window.
+/// The most bytes of checked specs in one command. They are longer than their documents: a feature has a copy
+/// for each window.
 const MAX_CHECKED_BYTES: usize = 4 << 20;
 
 /// Resources to create or change: all of them, or none.
@@ -27,17 +28,18 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
-    /// Whether a binding may lose its rollback, and a new source may read records that could count twice in rolling features.
+    /// Whether a binding may lose its rollback, and a new source may read records that could count twice in
+    /// rolling features.
     pub force: bool,
-    /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
-    /// failure can leave the features without one.
+    /// The row count of each map in which added rolling features start a backfill. The job starts in the same
+    /// step, so that no failure can leave the features without one.
     pub backfills: BTreeMap<String, u64>,
     /// The present time, for those jobs and the revision logs of bindings.
     pub at: Timestamp,
     /// The user who applies it; none in a cluster without users.
     pub by: Option<UserId>,
-    /// Compare-and-set: the [`resource_versions`](Self::resource_versions) in the catalog against which the set was authorized and
-    /// previewed. `None`: unconditional.
+    /// Compare-and-set: the [`resource_versions`](Self::resource_versions) in the catalog against which the
+    /// set was authorized and previewed. `None`: unconditional.
     pub expected: Option<Vec<Option<CatalogVersion>>>,
 }
 
@@ -88,7 +90,8 @@ impl ChangeSet {
     ///
     /// # Errors
     ///
-    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, a cycle, no resource, or too much input.
+    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, a cycle,
+    /// no resource, or too much input.
     pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
@@ -147,7 +150,8 @@ impl ChangeSet {
         Ok(self.entries()?.into_iter().map(version).collect())
     }
 
-    /// Whether another command has changed one of the resources since the set was previewed, or its user now lacks a grant for it.
+    /// Whether another command has changed one of the resources since the set was previewed, or its user now
+    /// lacks a grant for it.
     pub(crate) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
         let Some(expected) = &self.expected else { return Ok(false) };
         let is_denied = |user: &User| self.authorize(catalog, &|need| user.check(need.action())).is_err();
@@ -188,7 +192,8 @@ impl ChangeSet {
         Ok(outcomes)
     }
 
-    /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left to the caller.
+    /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left
+    /// to the caller.
     pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
         let mut report = Vec::new();
         for (kind, Definition { name, .. }) in self.entries()? {
@@ -225,7 +230,8 @@ impl Command {
     }
 }
 
-/// Moves each definition behind its prerequisites, and behind those that create it or them. The definitions are of one kind, and sorted by name.
+/// Moves each definition behind its prerequisites, and behind those that create it or them. The definitions
+/// are of one kind, and sorted by name.
 fn sort_topologically(definitions: &mut [Definition]) -> Result<()> {
     let index = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
     let mut creators = BTreeMap::new();

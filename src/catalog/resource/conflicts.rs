@@ -43,8 +43,8 @@ fn check_sharing(sink: &SinkSpec, other: &SinkSpec) -> Result<()> {
     Ok(())
 }
 
-/// Checks sinks whose changes are read into `maps`. A loop through several maps ends at a sink that ignores updates, as when a
-/// second map writes its scores back.
+/// Checks sinks whose changes are read into `maps`. A loop through several maps ends at a sink that ignores
+/// updates, as when a second map writes its scores back.
 fn check_loop<'a>(
     catalog: &Catalog,
     sinks: impl IntoIterator<Item = &'a SinkSpec>,
@@ -99,7 +99,8 @@ fn feeds(catalog: &Catalog, sink: &SinkSpec, source: &SourceSpec) -> bool {
         && target_in(catalog, sink, &source.connection).is_some_and(is_read)
 }
 
-/// The topic, the table or the first file of a sink, by its name in a connection; none if that connection does not reach it.
+/// The topic, the table or the first file of a sink, by its name in a connection; none if that connection
+/// does not reach it.
 pub(super) fn target_in(catalog: &Catalog, sink: &SinkSpec, connection: &str) -> Option<String> {
     use ConnectionSpec::{Files, Kafka, Postgres, S3};
     match (&**catalog.connection(&sink.connection).ok()?, &**catalog.connection(connection).ok()?) {

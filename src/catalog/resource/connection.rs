@@ -36,7 +36,8 @@ impl Kind for ConnectionSpec {
         connection.clone()
     }
 
-    /// An entry does not know its name, and another connection may have the same spec: so users are found by address.
+    /// An entry does not know its name, and another connection may have the same spec: so users are found by
+    /// address.
     fn status(catalog: &Catalog, connection: &Self, _: Timestamp) -> ConnectionStatus {
         let is_this =
             |name: &str| catalog.connection(name).is_ok_and(|used| std::ptr::eq(&**used, connection));

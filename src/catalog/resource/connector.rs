@@ -1,8 +1,8 @@
 //! The behaviour that the kinds `source` and `sink` share.
 //!
-//! A connector is created together with the map of its dead letters, and deleted with it. It keeps its map, its connection and its
-//! topic, table or path for life, because its position means nothing elsewhere. Any other change restarts its tasks from that
-//! position, and lets it run again if it has failed.
+//! A connector is created together with the map of its dead letters, and deleted with it. It keeps its map,
+//! its connection and its topic, table or path for life, because its position means nothing elsewhere. Any
+//! other change restarts its tasks from that position, and lets it run again if it has failed.
 
 use serde::{Deserialize, Serialize};
 

@@ -61,7 +61,8 @@ pub(super) fn has_shape(map: &Map) -> bool {
     has_columns && rest(found) == rest(wanted)
 }
 
-/// Creates the map of a new connector, or adopts one of the right shape, as the output of `embergrid get` declares it.
+/// Creates the map of a new connector, or adopts one of the right shape, as the output of `embergrid get`
+/// declares it.
 pub(super) fn create(catalog: &mut Catalog, connector: &str) -> Result<MapId> {
     let name = map_name(connector);
     if catalog.map(&name).is_err() {

@@ -4,7 +4,8 @@ use super::{ResourceKind, kinds};
 use crate::{Catalog, Connector, RunState};
 use embergrid_api::resource::Outcome;
 
-/// One line for each resource that was created, changed or deleted, and for each connector in a new state. None if `before` is not founded, as at a node that joins.
+/// One line for each resource that was created, changed or deleted, and for each connector in a new state.
+/// None if `before` is not founded, as at a node that joins.
 pub fn resource_events(before: &Catalog, after: &Catalog) -> Vec<String> {
     if !before.is_founded() || before.version == after.version {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Walks the fields of all specs. Each must be declared here: in [`PLAIN`], or with a sample that shows the grants that guard it.
+//! Walks the fields of all specs. Each must be declared here: in [`PLAIN`], or with a sample that shows the
+//! grants that guard it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use super::{
 use crate::{Catalog, Command, sample_version};
 use embergrid_base::types::Timestamp;
 
-/// The fields that hold no expression and refer to nothing that has grants of its own, by the path of their table.
+/// The fields that hold no expression and refer to nothing that has grants of its own, by the path of their
+/// table.
 const PLAIN: &[(&str, &str)] = &[
     ("map", "kind events when_full ttl max_idle max_memory"),
     ("map.key", "name type affinity index"),
@@ -70,7 +72,8 @@ source.bus-in = { map = 'other', connection = 'bus', topic = 'in' }
 source.db-in = { map = 'other', connection = 'db', table = 'in' }
 ";
 
-/// Fields, the beginning of a resource, the lines that set those fields, and exactly the grants that its apply needs.
+/// Fields, the beginning of a resource, the lines that set those fields, and exactly the grants that its
+/// apply needs.
 type Sample = (&'static str, &'static str, &'static str, &'static str);
 
 /// The fields that hold an expression over the map `m`.

@@ -10,7 +10,8 @@ use crate::{Action, Catalog, name::unknown};
 use embergrid_api::resource::{Applied, Declaration, Json, Outcome, Resource, Spec, SpecError, Syntax, diff};
 use embergrid_base::types::{Result, Timestamp};
 
-/// The behaviour of one kind, implemented for its spec. All functions are deterministic: every node runs them.
+/// The behaviour of one kind, implemented for its spec. All functions are deterministic: every node runs
+/// them.
 pub(super) trait Kind: Spec + 'static {
     const INFO: KindInfo;
 
@@ -42,12 +43,14 @@ pub(super) trait Kind: Spec + 'static {
         Vec::new()
     }
 
-    /// The names of the resources of its own kind that a spec refers to. Those of the same set are applied first.
+    /// The names of the resources of its own kind that a spec refers to. Those of the same set are applied
+    /// first.
     fn prerequisites(_checked: &Self::Checked) -> Vec<&str> {
         Vec::new()
     }
 
-    /// The name of another resource of its own kind that a spec creates. The specs of the same set that name it are applied later.
+    /// The name of another resource of its own kind that a spec creates. The specs of the same set that name
+    /// it are applied later.
     fn companion(_checked: &Self::Checked) -> Option<&str> {
         None
     }
@@ -55,15 +58,18 @@ pub(super) trait Kind: Spec + 'static {
     /// The grant to get the resource, or to find it in a list.
     fn to_see<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
-    /// Removes the expressions from a spec. If it had any, returns the map that they read: seeing or replacing them takes `read` on it.
+    /// Removes the expressions from a spec. If it had any, returns the map that they read: seeing or
+    /// replacing them takes `read` on it.
     fn withhold(_name: &str, _spec: &mut Self) -> Option<String> {
         None
     }
 
-    /// The grant to apply or delete the resource. It must imply [`to_see`](Self::to_see), because apply returns a diff.
+    /// The grant to apply or delete the resource. It must imply [`to_see`](Self::to_see), because apply
+    /// returns a diff.
     fn to_change<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
-    /// Further grants to apply this spec: those for the resources that it refers to. `entry` is the resource that it changes.
+    /// Further grants to apply this spec: those for the resources that it refers to. `entry` is the resource
+    /// that it changes.
     fn to_refer<'a>(
         _catalog: &Catalog,
         _checked: &'a Self::Checked,
@@ -94,8 +100,8 @@ pub(super) trait Kind: Spec + 'static {
         set: &ChangeSet,
     ) -> Result<()>;
 
-    /// Runs for each resource once the whole set is applied. Rules that span resources belong here, so that they do not depend on
-    /// the order within the set.
+    /// Runs for each resource once the whole set is applied. Rules that span resources belong here, so that
+    /// they do not depend on the order within the set.
     fn finish(_catalog: &mut Catalog, _name: &str) -> Result<()> {
         Ok(())
     }
@@ -127,7 +133,8 @@ pub(super) trait Kind: Spec + 'static {
 pub struct KindInfo {
     /// The kinds that its specs refer to. They are applied first.
     pub depends_on: &'static [&'static str],
-    /// Whether it concerns data. If not, it concerns access, and can also be changed during a restore and on a disk that is nearly full.
+    /// Whether it concerns data. If not, it concerns access, and can also be changed during a restore and on
+    /// a disk that is nearly full.
     pub holds_data: bool,
     /// Whether a new resource gets an access token.
     pub issues_token: bool,
@@ -239,7 +246,8 @@ pub trait ResourceKind: Sync {
     /// Deletes a resource, or fails without a change.
     fn delete(&self, catalog: &mut Catalog, name: &str) -> Result<()>;
 
-    /// One sentence for each thing that the deletion of a resource leaves behind, given the catalog before it.
+    /// One sentence for each thing that the deletion of a resource leaves behind, given the catalog before
+    /// it.
     fn leftovers(&self, catalog: &Catalog, name: &str) -> Vec<String>;
 
     /// Whether the catalog has a resource.

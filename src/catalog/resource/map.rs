@@ -92,8 +92,8 @@ impl Kind for MapSpec {
         Need::Direct(Action::Define(name))
     }
 
-    /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal which lookups the map has.
-    /// `[rolling.latest]` copies columns to every reader of another map.
+    /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal
+    /// which lookups the map has. `[rolling.latest]` copies columns to every reader of another map.
     fn to_refer<'a>(_: &Catalog, file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
         let is_new = |lookup: &&Lookup| !map.is_some_and(|map| map.enrichment.has_lookup(lookup));
         let reads = file.enrichment.lookups().filter(is_new).map(|lookup| Action::Read(&lookup.map));

@@ -1,7 +1,8 @@
 //! The registry of resource kinds, and the catalog's storage for them.
 //!
-//! A kind implements [`Kind`](kind::Kind) for its spec. Everything else (the catalog's commands, access checks, the audit log,
-//! the protocols, the reference) reaches it as a [`ResourceKind`] from [`kinds`], and has no code for any one kind.
+//! A kind implements [`Kind`](kind::Kind) for its spec. Everything else (the catalog's commands, access
+//! checks, the audit log, the protocols, the reference) reaches it as a [`ResourceKind`] from [`kinds`], and
+//! has no code for any one kind.
 
 mod backup;
 #[cfg(test)]

@@ -63,8 +63,8 @@ impl Kind for ModelSpec {
         models::set_aliases(catalog, &definition.name, &spec.aliases)
     }
 
-    /// Bindings follow their aliases last. One that changes in the same set must not count as having run the new version under its
-    /// old spec, or it would lose its id, and rows their scores.
+    /// Bindings follow their aliases last. One that changes in the same set must not count as having run the
+    /// new version under its old spec, or it would lose its id, and rows their scores.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         models::follow_aliases(catalog, name)
     }

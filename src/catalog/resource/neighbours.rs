@@ -1,7 +1,8 @@
-//! The grants of a connector for the maps of its neighbours: the other connectors on its topic, table or files.
+//! The grants of a connector for the maps of its neighbours: the other connectors on its topic, table or
+//! files.
 //!
-//! Through a neighbour, a connector would change or read a map without a grant for it. Unlike [`conflicts`](super::conflicts),
-//! which refuses every user, these checks assume an overlap when in doubt.
+//! Through a neighbour, a connector would change or read a map without a grant for it. Unlike
+//! [`conflicts`](super::conflicts), which refuses every user, these checks assume an overlap when in doubt.
 
 use std::{cell::LazyCell, path::Path};
 
@@ -17,7 +18,8 @@ use embergrid_base::types::{Error, Result};
 /// The name of a neighbour, and the action on its map.
 type Neighbour<'a> = (&'a str, Action<'a>);
 
-/// A sink needs `admin` on the map of each source that reads its target, and of each sink into whose target it writes.
+/// A sink needs `admin` on the map of each source that reads its target, and of each sink into whose target
+/// it writes.
 pub(super) fn of_sink<'a>(catalog: &'a Catalog, sink: &SinkSpec) -> Vec<Neighbour<'a>> {
     let sources = catalog.sources().iter().filter(|(_, source)| may_read(catalog, &source.spec, sink));
     let sinks = catalog.sinks().iter().filter(|(_, other)| may_write_into(catalog, sink, &other.spec));
@@ -31,7 +33,8 @@ pub(super) fn of_source<'a>(catalog: &'a Catalog, source: &SourceSpec) -> Vec<Ne
     sinks.map(|(name, sink)| (name.as_str(), Action::Read(&sink.spec.map))).collect()
 }
 
-/// A new column lets the sources of a map read another field of their neighbours, and its sinks write another.
+/// A new column lets the sources of a map read another field of their neighbours, and its sinks write
+/// another.
 pub(super) fn of_map<'a>(catalog: &'a Catalog, map: &Map) -> Vec<Neighbour<'a>> {
     let connectors = catalog.stored.connectors.iter().filter(|connector| connector.map == map.id);
     connectors.flat_map(|connector| of_connector(catalog, &connector.name)).collect()
@@ -47,8 +50,8 @@ pub(super) fn needs(neighbours: Vec<Neighbour<'_>>) -> Vec<Need<'_>> {
 }
 
 impl Catalog {
-    /// The grants that an action on a connector needs for its neighbours. A retry or a reset into the past reads or writes rows again, and
-    /// whoever starts a connector without authors becomes its author.
+    /// The grants that an action on a connector needs for its neighbours. A retry or a reset into the past
+    /// reads or writes rows again, and whoever starts a connector without authors becomes its author.
     pub fn neighbour_grants(&self, name: &str, action: ConnectorAction) -> Vec<Need<'_>> {
         match action {
             ConnectorAction::Reset { to, .. } if to != Start::Latest => needs(of_connector(self, name)),
@@ -63,7 +66,8 @@ impl Catalog {
         needs(of_source(self, source))
     }
 
-    /// Whether an action starts a connector that has no author, because it was restored or its authors were removed.
+    /// Whether an action starts a connector that has no author, because it was restored or its authors were
+    /// removed.
     pub fn is_adopted_by(&self, name: &str, action: ConnectorAction) -> bool {
         let is_orphan =
             |connector: &Connector| self.connector_authors.iter().all(|(_, id)| *id != connector.id);
@@ -71,8 +75,8 @@ impl Catalog {
     }
 }
 
-/// Refuses a change that gives an existing connector a neighbour for which one of its authors lacks the grant. Otherwise a user
-/// could place a connector in advance.
+/// Refuses a change that gives an existing connector a neighbour for which one of its authors lacks the
+/// grant. Otherwise a user could place a connector in advance.
 pub(super) fn check_authors(before: &Catalog, after: &Catalog) -> Result<()> {
     // A change of a connection changes its connectors too.
     if before.stored.connectors.iter().eq(after.stored.connectors.iter()) {

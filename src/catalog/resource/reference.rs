@@ -70,7 +70,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// One row for each field of a struct, then for those of the structs within it. The tag of a variant has none.
+    /// One row for each field of a struct, then for those of the structs within it. The tag of a variant has
+    /// none.
     fn table(&mut self, title: &str, root: &'a Value) {
         write!(self.text, "\n| {title} | type | default | |\n|---|---|---|---|\n").unwrap();
         let mut structs = VecDeque::from([(String::new(), self.resolve(root))]);

@@ -11,7 +11,8 @@ use embergrid_base::types::CatalogVersion;
 pub(crate) struct ResourceVersions(Arc<BTreeMap<String, CatalogVersion>>);
 
 impl ResourceVersions {
-    /// The version of a resource that exists. It is 0 until its first change if the resource was restored from a backup.
+    /// The version of a resource that exists. It is 0 until its first change if the resource was restored
+    /// from a backup.
     pub(super) fn of(&self, kind: &str, name: &str) -> CatalogVersion {
         self.0.get(&key(kind, name)).copied().unwrap_or_default()
     }

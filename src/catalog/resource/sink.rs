@@ -171,7 +171,8 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     conflicts::check_sink(catalog, sink)
 }
 
-/// A mirror's key has only columns that never change in a row, or a removal would miss what was written under an earlier key.
+/// A mirror's key has only columns that never change in a row, or a removal would miss what was written under
+/// an earlier key.
 fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
     let own = map.key_name.as_deref().unwrap_or("__key");
     let is_mirror = spec.removals == Removals::Delete;
@@ -200,7 +201,8 @@ fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
     Ok(())
 }
 
-/// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that it does not.
+/// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that
+/// it does not.
 fn check_change(name: &str, old: &SinkSpec, new: &SinkSpec) -> Result<()> {
     let settings = [
         ("`map`", old.map == new.map),

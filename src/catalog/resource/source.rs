@@ -116,8 +116,8 @@ impl Kind for SourceSpec {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
-                // With other expressions or another delay, a resync may fill in further values, and the source may own
-                // other labels. Its task reports both again.
+                // With other expressions or another delay, a resync may fill in further values, and the
+                // source may own other labels. Its task reports both again.
                 let maps_alike =
                     before.spec.columns == spec.columns && before.spec.label_delay == spec.label_delay;
                 Source {
@@ -205,7 +205,8 @@ impl Kind for SourceSpec {
     }
 }
 
-/// Whether a source puts the rows of a PostgreSQL table. In a state map, it removes those that a resync does not find.
+/// Whether a source puts the rows of a PostgreSQL table. In a state map, it removes those that a resync does
+/// not find.
 fn puts_table(spec: &SourceSpec) -> bool {
     spec.table.is_some() && spec.write == WriteMode::Put
 }
@@ -333,7 +334,8 @@ fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
     *old == SourceSpec { start, order, idle_wait, max_rate, live, label_delay, tombstones, ..new.clone() }
 }
 
-/// Watermarks hold only while each offset means the same record, and each record goes to the same partition (protocol rule 70).
+/// Watermarks hold only while each offset means the same record, and each record goes to the same partition
+/// (protocol rule 70).
 fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Result<()> {
     let keeps_field = |column: &str| origin(old, column) == origin(new, column);
     let affinity = map.schema().and_then(|schema| schema.columns().iter().find(|column| column.is_affinity));

@@ -69,7 +69,8 @@ impl GuardCounts {
         self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default()
     }
 
-    /// The guards that have rows to judge by, and those of the outcomes that either revision names but no row has got.
+    /// The guards that have rows to judge by, and those of the outcomes that either revision names but no row
+    /// has got.
     fn guards(&self, plan: &RolloutSpec, candidate: &Candidate) -> Vec<Guard> {
         let mut shares = vec![
             Guard::share("failed", self.failed, self.compared, plan.max_failed),
@@ -143,10 +144,11 @@ impl Guard {
         })
     }
 
-    /// Bounds two ratios: of the outcome's larger total to the smaller, and of the rows that lose it to those that keep it.
+    /// Bounds two ratios: of the outcome's larger total to the smaller, and of the rows that lose it to those
+    /// that keep it.
     ///
-    /// Both use the conditional test for two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a ratio of `r`, the first
-    /// count is binomial in the sum of both, with `p = r / (r + 1)`.
+    /// Both use the conditional test for two rates (Przyborowski and Wilenski, Biometrika 31, 1940): at a
+    /// ratio of `r`, the first count is binomial in the sum of both, with `p = r / (r + 1)`.
     fn outcome(name: &str, rows: OutcomeCounts, compared: u64, plan: &RolloutSpec) -> Self {
         let ratio = f64::from(plan.max_ratio);
         let [stable, candidate] = rows.totals();
@@ -204,8 +206,8 @@ pub enum GuardVerdict {
 }
 
 impl Candidate {
-    /// Judges the present step by its counts; none without a guarded rollout. `is_complete` says whether every node that leads
-    /// a partition has answered.
+    /// Judges the present step by its counts; none without a guarded rollout. `is_complete` says whether
+    /// every node that leads a partition has answered.
     pub fn judge(&self, counts: &GuardCounts, is_complete: bool, now: Timestamp) -> Option<GuardVerdict> {
         let plan = self.plan.as_ref()?;
         let guards = counts.guards(plan, self);

@@ -1,4 +1,5 @@
-//! Rollouts: a candidate revision is tried beside the stable one, and then promoted or rolled back (protocol rules 80 and 81).
+//! Rollouts: a candidate revision is tried beside the stable one, and then promoted or rolled back (protocol
+//! rules 80 and 81).
 
 mod guard;
 mod outcome;
@@ -116,7 +117,8 @@ impl Binding {
         decision.rules.iter().map(|rule| &rule.then).chain([&decision.otherwise]).cloned().collect()
     }
 
-    /// Whether another revision has the same model version, and the same spec but for `rules`, `otherwise` and `fallback`.
+    /// Whether another revision has the same model version, and the same spec but for `rules`, `otherwise`
+    /// and `fallback`.
     pub fn differs_only_in_rules(&self, other: &Binding) -> bool {
         let without_rules = |binding: &Binding| {
             let mut spec = binding.pinned_spec();
@@ -148,7 +150,8 @@ impl Binding {
     /// The spec of a candidate for it.
     ///
     /// # Errors
-    /// `invalid` for an error in the file, the file of another binding, or a model for a binding that has only rules.
+    /// `invalid` for an error in the file, the file of another binding, or a model for a binding that has
+    /// only rules.
     pub fn candidate_spec(&self, source: &CandidateSource) -> Result<BindingSpec> {
         match source {
             CandidateSource::Model(_) if self.spec.model.is_none() => {
@@ -176,8 +179,8 @@ impl Catalog {
         self.stored.bindings.get(name)?.candidate.as_ref()
     }
 
-    /// A warning for each alias of a model that has moved since `before`, and that a binding followed until it was pinned. It does
-    /// not name the binding, for which the user may have no grant.
+    /// A warning for each alias of a model that has moved since `before`, and that a binding followed until
+    /// it was pinned. It does not name the binding, for which the user may have no grant.
     pub fn unfollowed_moves(&self, before: &Catalog, model: &str) -> Vec<String> {
         let left = self.bindings().filter_map(|binding| binding.left_alias.as_ref());
         let moved = left

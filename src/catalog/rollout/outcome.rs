@@ -30,8 +30,8 @@ impl OutcomeCounts {
 
     /// Whether the 95 % interval of the ratio of the totals lies between `1 / limit` and `limit`.
     ///
-    /// It is the Wald interval for the logarithm of a ratio of paired proportions. One discordant row is added, or a single row
-    /// on which the revisions agree would prove them equal.
+    /// It is the Wald interval for the logarithm of a ratio of paired proportions. One discordant row is
+    /// added, or a single row on which the revisions agree would prove them equal.
     pub(super) fn is_surely_within(self, limit: f64) -> bool {
         let [stable, candidate] = self.totals().map(|rows| rows as f64);
         let variance = (self.lost + self.gained + 1) as f64 / (stable * candidate);

@@ -1,4 +1,5 @@
-//! Disk faults (protocol rule 49): a node whose disk stays full or hangs leaves its partitions until the disk is well.
+//! Disk faults (protocol rule 49): a node whose disk stays full or hangs leaves its partitions until the disk
+//! is well.
 
 use super::LeaderEnv;
 use crate::{Command, Configuration, Member};
@@ -32,7 +33,8 @@ fn blocks_others(env: &LeaderEnv<'_>, node: NodeId) -> bool {
     env.placement.catalog().configurations().iter().any(blocks)
 }
 
-/// Whether enough other nodes can take replicas. Disks of one size fill up together, and must not all leave in turn.
+/// Whether enough other nodes can take replicas. Disks of one size fill up together, and must not all leave
+/// in turn.
 fn others_have_capacity(env: &LeaderEnv<'_>, node: NodeId) -> bool {
     let catalog = env.placement.catalog();
     let others = || env.present.iter().filter(|other| **other != node);

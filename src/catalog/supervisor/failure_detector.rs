@@ -9,8 +9,9 @@ use embergrid_base::{
     types::{Incarnation, NodeId},
 };
 
-/// After this time without heartbeats from a node, this one says that it does not hear it, even if the configured timeout
-/// is longer. That node's own timeout only begins then, so a node that does not receive would otherwise need two to fail.
+/// After this time without heartbeats from a node, this one says that it does not hear it, even if the
+/// configured timeout is longer. That node's own timeout only begins then, so a node that does not receive
+/// would otherwise need two to fail.
 const MAX_HEARING_TIMEOUT_US: u64 = 500_000;
 
 /// Records the heartbeats of members. Those of other nodes are ignored, so the memory is bounded.
@@ -190,8 +191,8 @@ impl FailureDetector {
 
     /// The last heartbeat of a node that hears this one, unless it is older than the configured timeout.
     ///
-    /// The timeout does not adapt here. Otherwise the nodes would notice a crash at very different times, and in between
-    /// it would look like a bad link.
+    /// The timeout does not adapt here. Otherwise the nodes would notice a crash at very different times, and
+    /// in between it would look like a bad link.
     pub(super) fn recent_beacon(&self, now_us: u64, node: NodeId) -> Option<&Beacon> {
         let received = self.nodes.get(&node)?.beacon.as_ref()?;
         let is_recent = now_us < received.at_us.saturating_add(self.failure_timeout_us);

@@ -6,8 +6,8 @@ use crate::{ConfigurationChange, Step};
 /// The learners to add now, within the transfer budget of each node.
 ///
 /// All missing replicas are assigned to nodes, and those that exceed the budget are left for later. So a node
-/// that has just joined gets its share, even if other nodes could be filled sooner. Where no node has memory for
-/// a replica, the partition stays under-replicated.
+/// that has just joined gets its share, even if other nodes could be filled sooner. Where no node has memory
+/// for a replica, the partition stays under-replicated.
 pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
     let catalog = env.placement.catalog();
     if env.placement.lacking.is_empty() {

@@ -17,7 +17,8 @@ use embergrid_base::{
     types::{NodeId, PartitionId, Result, SupervisorTerm},
 };
 
-/// An upgrade waits so long for a node of the older release that is down. Then the node has to be upgraded to return.
+/// An upgrade waits so long for a node of the older release that is down. Then the node has to be upgraded to
+/// return.
 const UPGRADE_WAIT_US: u64 = 600_000_000;
 
 /// The time from an election of this node until it is deposed.

@@ -1,8 +1,8 @@
 //! Drains nodes so that the others are fully connected (protocol rule 106).
 //!
-//! One end of every bad link has to give up its partitions. In the graph of the bad links, such a set of nodes is a
-//! *vertex cover*, and the leader looks for the cheapest one. It then approaches that set one command at a time:
-//! first the nodes return that are no longer in it, and then the missing ones are drained.
+//! One end of every bad link has to give up its partitions. In the graph of the bad links, such a set of
+//! nodes is a *vertex cover*, and the leader looks for the cheapest one. It then approaches that set one
+//! command at a time: first the nodes return that are no longer in it, and then the missing ones are drained.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// The interval at which the leader chooses the nodes to drain.
 const CHECK_INTERVAL_US: u64 = 200_000;
-/// The search for a minimum vertex cover takes exponential time. After so many steps, the best one so far is used.
+/// The search for a minimum vertex cover takes exponential time. After so many steps, the best one so far is
+/// used.
 const MAX_SEARCH_STEPS: u32 = 1_024;
 
 /// The leader's timers for link faults.
@@ -25,7 +26,8 @@ pub(super) struct LinkFaults {
 impl LinkFaults {
     /// The command that is due for the links of some node.
     pub(super) fn due(&mut self, env: &LeaderEnv<'_>) -> Option<Command> {
-        // A leader that is about to be replaced sees only a part of the cluster, and leaves the choice to its successor.
+        // A leader that is about to be replaced sees only a part of the cluster, and leaves the choice to its
+        // successor.
         if env.now_us < self.next_check_us || env.avoids_leading || Mutant::IgnoresBadLinks.is_on() {
             return None;
         }
@@ -72,8 +74,8 @@ fn set_link_fault(member: &Member, cut_from: BTreeSet<NodeId>) -> Command {
     Command::SetLinkFault { node: member.node.id, incarnation: member.incarnation, cut_from }
 }
 
-/// Whether a drained node has shown that its links work. If it was down for a while, their history has expired, and a
-/// link that is still down is only suspect.
+/// Whether a drained node has shown that its links work. If it was down for a while, their history has
+/// expired, and a link that is still down is only suspect.
 fn may_return(env: &LeaderEnv<'_>, member: &Member) -> bool {
     env.detector.is_steady(env.now_us, member) && !env.links.has_suspect_link(member.node.id)
 }
@@ -88,7 +90,8 @@ fn peers_of(node: NodeId, links: &[NetworkLink]) -> BTreeSet<NodeId> {
     links.iter().filter_map(|link| link.peer_of(node)).collect()
 }
 
-/// The nodes that should be drained, which never include the leader. None if no fully connected majority would remain.
+/// The nodes that should be drained, which never include the leader. None if no fully connected majority
+/// would remain.
 fn choose(env: &LeaderEnv<'_>, members: &[&Member], links: &[NetworkLink]) -> Option<BTreeSet<NodeId>> {
     if links.is_empty() {
         return Some(BTreeSet::new());

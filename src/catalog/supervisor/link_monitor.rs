@@ -1,13 +1,15 @@
 //! Detects bad network links: pairs of live nodes that do not reach each other (protocol rule 105).
 //!
-//! A node *reaches* another if heartbeats pass in both directions, so the loss of one direction takes the whole link
-//! down. Each heartbeat reports whom its sender reaches. A link is *down* if one end does not reach the other, while a
-//! third node does. A node that nobody reaches has failed, which is a matter for the failure detector.
+//! A node *reaches* another if heartbeats pass in both directions, so the loss of one direction takes the
+//! whole link down. Each heartbeat reports whom its sender reaches. A link is *down* if one end does not
+//! reach the other, while a third node does. A node that nobody reaches has failed, which is a matter for the
+//! failure detector.
 //!
-//! The nodes notice a crash or a start at slightly different times, so links are often down for a moment. A link
-//! is therefore *bad* only after it has been down for some time in all, and it stays bad until it has been up for a
-//! longer time without interruption. This hysteresis also makes a flapping link bad, and keeps it so. Every return
-//! of a node moves data, so that longer time doubles whenever the link turns bad again, as in BGP's route flap damping (RFC 2439).
+//! The nodes notice a crash or a start at slightly different times, so links are often down for a moment. A
+//! link is therefore *bad* only after it has been down for some time in all, and it stays bad until it has
+//! been up for a longer time without interruption. This hysteresis also makes a flapping link bad, and keeps
+//! it so. Every return of a node moves data, so that longer time doubles whenever the link turns bad again,
+//! as in BGP's route flap damping (RFC 2439).
 //!
 //! Every node runs a monitor, so that a new control leader knows the history of each link.
 
@@ -19,7 +21,8 @@ use embergrid_base::types::NodeId;
 
 /// The recovery time of a link doubles at most so many times.
 const MAX_DOUBLINGS: u32 = 3;
-/// A link's faults are forgotten after so many plain recovery times without an outage: ten minutes by default.
+/// A link's faults are forgotten after so many plain recovery times without an outage: ten minutes by
+/// default.
 const MEMORY_FACTOR: u64 = 60;
 
 /// The network link between two nodes, in both directions.
@@ -103,8 +106,9 @@ impl LinkMonitor {
             }
         }
 
-        // The others list a crashed node for one more failure timeout, but a node that starts meanwhile never does. That must not
-        // be long enough for a bad link, or the replacement of a node would take its predecessor for alive.
+        // The others list a crashed node for one more failure timeout, but a node that starts meanwhile never
+        // does. That must not be long enough for a bad link, or the replacement of a node would take its
+        // predecessor for alive.
         let limit_us = settings.link_fault_us.max(settings.failure_timeout_us.saturating_mul(5) / 4);
         for outages in self.outages.values_mut().filter(|outages| outages.last_down_us == now_us) {
             outages.total_us = outages.total_us.saturating_add(elapsed_us);
@@ -122,8 +126,8 @@ impl LinkMonitor {
             }
         }
 
-        // The others miss a stalled node, and find it again, at slightly different times. These moments must not add up to a
-        // bad link, so they are forgotten whenever nobody reaches the node.
+        // The others miss a stalled node, and find it again, at slightly different times. These moments must
+        // not add up to a bad link, so they are forgotten whenever nobody reaches the node.
         self.outages.retain(|link, outages| {
             let is_recent =
                 now_us < outages.last_down_us.saturating_add(settings.link_recovery_us * MEMORY_FACTOR);

@@ -57,8 +57,8 @@ impl MemoryUse {
         self.headroom == Headroom::Full
     }
 
-    /// The bytes by which the rows may grow until memory is measured again; none if they may not. It is half of the
-    /// free memory, because a small row takes twice its size.
+    /// The bytes by which the rows may grow until memory is measured again; none if they may not. It is half
+    /// of the free memory, because a small row takes twice its size.
     pub fn row_budget(&self) -> Option<u64> {
         match self.limit {
             _ if self.is_full() => None,

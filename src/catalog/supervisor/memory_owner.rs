@@ -29,7 +29,8 @@ pub enum MemoryOwner {
     Modules,
     /// The instances of processors, and their decoded output.
     Processors,
-    /// The rest of the process: the program, retained logs, connections, connectors, and the allocator's overhead.
+    /// The rest of the process: the program, retained logs, connections, connectors, and the allocator's
+    /// overhead.
     Other,
 }
 

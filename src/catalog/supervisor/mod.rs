@@ -1,9 +1,9 @@
 //! PURE: failure detection and placement, as decided by the control leader.
 //!
 //! Every node runs a [`Supervisor`], which records the heartbeats of all nodes, so that a new control leader
-//! knows them at once. It acts only while its node is the control leader. It proposes to remove
-//! failed nodes from their partitions, to fill missing replicas, and to rebalance partitions. And it grants
-//! leases to the nodes that hold a partition alone. If two live nodes cannot reach each other, it drains one of them.
+//! knows them at once. It acts only while its node is the control leader. It proposes to remove failed nodes
+//! from their partitions, to fill missing replicas, and to rebalance partitions. And it grants leases to the
+//! nodes that hold a partition alone. If two live nodes cannot reach each other, it drains one of them.
 //!
 //! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new
 //! control leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for
@@ -156,8 +156,8 @@ impl Supervisor {
         self.links.bad_between_live_nodes().collect()
     }
 
-    /// Whether this node should leave the leadership to another one, because it is at one end of a bad link and that
-    /// one is not.
+    /// Whether this node should leave the leadership to another one, because it is at one end of a bad link
+    /// and that one is not.
     pub fn avoids_leading(&self) -> bool {
         self.avoids_leading
     }

@@ -3,7 +3,8 @@
 use super::LeaderEnv;
 use crate::{Catalog, Restart};
 
-/// Since when this node knows of the planned restart. Every node counts, so a new control leader does not begin again.
+/// Since when this node knows of the planned restart. Every node counts, so a new control leader does not
+/// begin again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RestartTimer {
     restart: Option<Restart>,
@@ -17,8 +18,8 @@ impl RestartTimer {
         }
     }
 
-    /// The restart, if its time is up or its node is back. A node is back with its first heartbeat: after its start is
-    /// recorded, it may load models for longer than the failure timeout.
+    /// The restart, if its time is up or its node is back. A node is back with its first heartbeat: after its
+    /// start is recorded, it may load models for longer than the failure timeout.
     pub(super) fn over(&self, env: &LeaderEnv<'_>) -> Option<Restart> {
         let restart = self.restart?;
         let is_back = env.placement.catalog().member(restart.node).is_some_and(|member| {

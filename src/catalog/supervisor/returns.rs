@@ -1,5 +1,5 @@
-//! Former holders return to their partitions (protocol rule 40). They are sent only what they have missed, so they come before
-//! every copy and every move.
+//! Former holders return to their partitions (protocol rule 40). They are sent only what they have missed, so
+//! they come before every copy and every move.
 
 use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::{Catalog, Configuration, ConfigurationChange, Step};

@@ -9,8 +9,8 @@ pub struct Settings {
     pub tick_us: u64,
     /// The duration of a lease at its holder, counted from when it sent the heartbeat.
     pub lease_us: u64,
-    /// The duration of a lease at the leader, counted from the receipt of the heartbeat. It is longer by the drift
-    /// that clocks may have.
+    /// The duration of a lease at the leader, counted from the receipt of the heartbeat. It is longer by the
+    /// drift that clocks may have.
     pub grant_us: u64,
     /// The timeout of proposals and confirmations.
     pub answer_timeout_us: u64,
@@ -20,8 +20,8 @@ pub struct Settings {
     pub disk_fault_us: u64,
     /// It returns when its disk has been well for so long.
     pub disk_recovery_us: u64,
-    /// A network link that has been down for so long in all is bad. It is also the least time between two drains
-    /// for bad links.
+    /// A network link that has been down for so long in all is bad. It is also the least time between two
+    /// drains for bad links.
     pub link_fault_us: u64,
     /// A bad link has recovered when it has been up for so long, or for longer if it has been bad before.
     pub link_recovery_us: u64,

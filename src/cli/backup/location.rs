@@ -31,7 +31,8 @@ impl Location {
         }
     }
 
-    /// Opens the backup at a location. If that is the prefix of a schedule, the error names its newest complete backup.
+    /// Opens the backup at a location. If that is the prefix of a schedule, the error names its newest
+    /// complete backup.
     pub(crate) async fn open(location: &str) -> Result<BackupReader<Self>> {
         let Some(archive) = Archive::at_url(location)? else {
             let path = Path::new(location);

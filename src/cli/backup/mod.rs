@@ -12,14 +12,14 @@ use embergrid_client::{BackupStore, BackupSummary};
 
 /// Back up the rows, rolling feature state, definitions, models and users of a running cluster.
 ///
-/// Writes continue during the backup; each partition is a snapshot of one moment. For backups on a schedule, apply a
-/// resource of the kind `backup`.
+/// Writes continue during the backup; each partition is a snapshot of one moment. For backups on a schedule,
+/// apply a resource of the kind `backup`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A directory on this machine, such as ./monday: new, empty, or left over from a failed backup. Or s3://BUCKET/PREFIX, with the credentials in
-    /// the environment variables of AWS.
+    /// A directory on this machine, such as ./monday: new, empty, or left over from a failed backup. Or
+    /// s3://BUCKET/PREFIX, with the credentials in the environment variables of AWS.
     #[arg(required = true)]
     location: Option<String>,
     /// Skip the partitions and model files that no running node has, instead of failing.

@@ -21,7 +21,8 @@ use embergrid_api::resource::{Resource, binding::BindingSpec};
 pub(super) struct Apply {
     /// The binding file (TOML).
     file: PathBuf,
-    /// Accept a change after which a binding cannot be rolled back, or another model version fills a vector column.
+    /// Accept a change after which a binding cannot be rolled back, or another model version fills a vector
+    /// column.
     #[arg(long)]
     force: bool,
 }

@@ -31,8 +31,8 @@ pub(super) struct Compare {
 /// Run a candidate on stored rows, compare it with the stored results, and evaluate both against a label.
 /// It changes no row.
 ///
-/// Without --model and --file it tests the binding's candidate, or else its stable revision. It is a job, which continues if this
-/// command ends: `embergrid job report` then has the result.
+/// Without --model and --file it tests the binding's candidate, or else its stable revision. It is a job,
+/// which continues if this command ends: `embergrid job report` then has the result.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid binding backtest fraud --model payments@2 --label \"is_fraud is true\""
@@ -43,7 +43,8 @@ pub(super) struct Backtest {
     /// Test the stable revision with this model, as NAME@VERSION or NAME@ALIAS.
     #[arg(long, conflicts_with = "file")]
     model: Option<String>,
-    /// Test a binding file with the same name, map, mode and columns. Maps and other bindings in it are ignored.
+    /// Test a binding file with the same name, map, mode and columns. Maps and other bindings in it are
+    /// ignored.
     #[arg(long)]
     file: Option<PathBuf>,
     /// Compare with what was `served`, or with the `stable` revision, run on the rows again.

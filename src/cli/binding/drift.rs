@@ -16,7 +16,8 @@ pub(super) struct Drift {
     condition: Option<String>,
     #[command(flatten)]
     params: Params,
-    /// Make those rows the reference of the binding and its present model version. There must be at least 1,000.
+    /// Make those rows the reference of the binding and its present model version. There must be at least
+    /// 1,000.
     #[arg(long, requires = "condition")]
     set_reference: bool,
     /// Use the binding's candidate instead of its stable revision.

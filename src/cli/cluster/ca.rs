@@ -8,13 +8,13 @@ use embergrid_base::types::Error;
 
 /// Print the certificate of the cluster's CA, with which clients verify its nodes.
 ///
-/// Run it on a node's own machine, or over a connection that is already verified: otherwise an attacker could answer.
-/// Pass the file to other commands with `--ca` or EMBERGRID_CA.
+/// Run it on a node's own machine, or over a connection that is already verified: otherwise an attacker could
+/// answer. Pass the file to other commands with `--ca` or EMBERGRID_CA.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster ca")]
 pub(super) struct Ca {
-    /// Create a new CA and print its certificate after the current one. Nodes keep using the current CA until `--switch`, so
-    /// that the new file can be distributed to clients first.
+    /// Create a new CA and print its certificate after the current one. Nodes keep using the current CA until
+    /// `--switch`, so that the new file can be distributed to clients first.
     #[arg(long)]
     renew: bool,
     /// Switch to the CA that `--renew` created. Clients that do not trust it can no longer connect.

@@ -7,15 +7,16 @@ use embergrid_api::admin;
 
 /// Remove a node that is permanently down from the cluster, its status and its alerts.
 ///
-/// Refused while the node may have the last copy of a partition. If the node is started again, it joins as a new member.
+/// Refused while the node may have the last copy of a partition. If the node is started again, it joins as a
+/// new member.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster forget embergrid-2")]
 pub(super) struct Forget {
     /// The node's id or name.
     #[arg(value_name = "NODE")]
     node: String,
-    /// Remove it even if the other nodes restarted without comparing their copies with this node's. If one of them was started
-    /// from an old data directory, this node's newer rows are lost.
+    /// Remove it even if the other nodes restarted without comparing their copies with this node's. If one of
+    /// them was started from an old data directory, this node's newer rows are lost.
     #[arg(long)]
     force: bool,
 }

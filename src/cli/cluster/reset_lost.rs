@@ -8,9 +8,10 @@ use embergrid_base::types::Error;
 
 /// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
 ///
-/// A partition is lost when every node that had its rows has restarted without them, or with damaged files. Until it is
-/// reset, every access to it fails. A recovery that is waiting for a node that is down continues without that node.
-/// Maps, models and bindings are kept. All maps share the partitions, so each of them loses the missing rows.
+/// A partition is lost when every node that had its rows has restarted without them, or with damaged files.
+/// Until it is reset, every access to it fails. A recovery that is waiting for a node that is down continues
+/// without that node. Maps, models and bindings are kept. All maps share the partitions, so each of them
+/// loses the missing rows.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-lost --yes")]
 pub(super) struct ResetLost {

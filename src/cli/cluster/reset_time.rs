@@ -7,10 +7,10 @@ use embergrid_api::admin;
 
 /// Set the time used for expiry and rolling features back to the present, after clocks ran ahead.
 ///
-/// Partition time drives row expiry and rolling windows, and never moves back on its own. Correct the clocks first.
-/// If no majority of clocks agrees, the clock of the contacted node is used, unless it is ahead of a known cluster time.
-/// This also recovers a node that does not know the time because the other nodes are gone. Rows and events keep the
-/// timestamps that they were given meanwhile.
+/// Partition time drives row expiry and rolling windows, and never moves back on its own. Correct the clocks
+/// first. If no majority of clocks agrees, the clock of the contacted node is used, unless it is ahead of a
+/// known cluster time. This also recovers a node that does not know the time because the other nodes are
+/// gone. Rows and events keep the timestamps that they were given meanwhile.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-time --yes")]
 pub(super) struct ResetTime {

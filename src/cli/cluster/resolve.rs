@@ -7,9 +7,10 @@ use embergrid_api::admin;
 
 /// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///
-/// A partition diverges if it recovers from a stale disk while the node with the newer copy is unreachable. Each side may
-/// then have writes that the other lacks. To keep both, export the maps, resolve with `--keep returned`, and load only the
-/// rows that were written since the divergence: the rest of the export is stale, and would overwrite the returned rows.
+/// A partition diverges if it recovers from a stale disk while the node with the newer copy is unreachable.
+/// Each side may then have writes that the other lacks. To keep both, export the maps, resolve with
+/// `--keep returned`, and load only the rows that were written since the divergence: the rest of the export
+/// is stale, and would overwrite the returned rows.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster resolve --keep returned --yes")]
 pub(super) struct Resolve {

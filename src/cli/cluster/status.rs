@@ -19,7 +19,8 @@ use embergrid_client::{
 
 /// Show the nodes and how many partitions are healthy.
 ///
-/// The status is that of the first node that answers. If that node is cut off, the other addresses are tried for one that is not.
+/// The status is that of the first node that answers. If that node is cut off, the other addresses are tried
+/// for one that is not.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster status")]
 pub(super) struct Status {
@@ -39,7 +40,8 @@ impl Status {
         Ok(env.output.answer(&status, text(&status))?)
     }
 
-    /// Asks all addresses at once, and returns the first status of a node of this cluster that is not cut off.
+    /// Asks all addresses at once, and returns the first status of a node of this cluster that is not cut
+    /// off.
     async fn ask_connected_node(&self, options: Options, cluster: &str) -> Option<ClusterStatus> {
         if options.addresses.len() == 1 {
             return None;

@@ -55,7 +55,8 @@ fn check(name: &str, document: &str) -> Result<()> {
     Document::generated(&place, document)?.read::<Config>().map(drop)
 }
 
-/// The variables that are not settings, without the prefix. The last four belong to the Python package and the compose files.
+/// The variables that are not settings, without the prefix. The last four belong to the Python package and
+/// the compose files.
 const OTHERS: [&str; 16] = [
     "ADDR",
     "ADMIN_TOKEN_FILE",

@@ -78,7 +78,8 @@ pub struct NodeSection {
     /// Memory use at which the node refuses writes that add bytes: a size such as `2 GiB`, or a percentage of
     /// the available memory (the smallest of physical memory, cgroup limits and `ulimit -v`).
     pub memory_limit: runtime::MemoryLimit,
-    /// Number of workers that share the partitions; by default one per core, but only one on two cores if there are `seeds`.
+    /// Number of workers that share the partitions; by default one per core, but only one on two cores if
+    /// there are `seeds`.
     pub workers: Option<usize>,
     /// Path of the audit log; by default `audit.log` in `data_dir`. If neither is set, there is no audit log.
     pub audit_file: Option<PathBuf>,
@@ -114,7 +115,8 @@ pub struct StorageSection {
     pub retain: String,
     /// Maximum size of the log that is retained for subscriptions.
     pub retain_bytes: usize,
-    /// Time that subscribers, sinks and retries get after an erasure, before the earlier log is deleted. Use one value on all nodes.
+    /// Time that subscribers, sinks and retries get after an erasure, before the earlier log is deleted. Use
+    /// one value on all nodes.
     pub purge_grace_s: u64,
     /// Time that a restarted node waits for unreachable nodes that may have a newer copy, first of the
     /// metadata, then of each partition. After that it continues with its own copy.
@@ -153,7 +155,8 @@ pub struct PartitionSection {
     pub operation_bytes: usize,
     /// Client sessions whose replies are kept for retries.
     pub sessions: usize,
-    /// The time for which a write's `Idempotency-Key` is remembered, in milliseconds. Give all nodes the same.
+    /// The time for which a write's `Idempotency-Key` is remembered, in milliseconds. Give all nodes the
+    /// same.
     pub idempotency_window_ms: u32,
     /// Log entries kept in memory for subscriptions that resume.
     pub retained_entries: usize,
@@ -166,12 +169,13 @@ pub struct PartitionSection {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScoringSection {
-    /// The backend of models whose manifest names none: `native`, `ndarray`, or `wgpu` in a build with the feature `gpu`. By
-    /// default `ndarray` for burn models and `native` for the others.
+    /// The backend of models whose manifest names none: `native`, `ndarray`, or `wgpu` in a build with the
+    /// feature `gpu`. By default `ndarray` for burn models and `native` for the others.
     pub backend: Option<String>,
     /// Size of the thread pool for large batches; by default the number of cores minus one.
     pub threads: Option<usize>,
-    /// Estimated run time above which a batch runs in the thread pool instead of inline with other operations. Texts and images always do.
+    /// Estimated run time above which a batch runs in the thread pool instead of inline with other
+    /// operations. Texts and images always do.
     pub inline_us: u64,
 }
 
@@ -223,9 +227,11 @@ pub struct ServerSection {
     pub receive_bytes: usize,
     /// Time limit of a query or an export, including the time that its client takes to read the result.
     pub query_timeout_s: u32,
-    /// A query that works for this long is logged when it ends. Waiting for its client does not count. 0 logs none.
+    /// A query that works for this long is logged when it ends. Waiting for its client does not count. 0 logs
+    /// none.
     pub slow_query_ms: u32,
-    /// Host names that the node accepts, in addition to IP addresses, `localhost` and the nodes' advertised names.
+    /// Host names that the node accepts, in addition to IP addresses, `localhost` and the nodes' advertised
+    /// names.
     pub hosts: Addresses,
     /// Flow-control credits per subscriber and partition. One credit covers 256 bytes of queued rows.
     pub subscriber_credits: u32,
@@ -268,7 +274,8 @@ pub enum LogFormat {
 pub struct TelemetrySection {
     /// Layout of log lines: `text`, or `json` with one object a line.
     pub format: LogFormat,
-    /// A level and `TARGET=LEVEL` pairs, separated by commas: `info`, `warn,embergrid=debug`. `openraft` is off unless named. `RUST_LOG` is not read.
+    /// A level and `TARGET=LEVEL` pairs, separated by commas: `info`, `warn,embergrid=debug`. `openraft` is
+    /// off unless named. `RUST_LOG` is not read.
     pub filter: String,
 }
 

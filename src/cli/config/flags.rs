@@ -13,7 +13,8 @@ pub struct Flags {
     /// A TOML file with the node's settings.
     #[arg(long, value_name = "FILE", env = "EMBERGRID_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Store rows, maps, models, bindings and the node's id in this directory; without it they are lost on exit.
+    /// Store rows, maps, models, bindings and the node's id in this directory; without it they are lost on
+    /// exit.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// When to acknowledge a write: at once (off), after write() (async), or after fsync (sync) [default:

@@ -29,7 +29,8 @@ struct Field {
     says: String,
 }
 
-/// Parses the fields of a struct. Relies on rustfmt's layout and on a doc comment for every field; lints enforce both.
+/// Parses the fields of a struct. Relies on rustfmt's layout and on a doc comment for every field; lints
+/// enforce both.
 fn fields(of: &str) -> Vec<Field> {
     let head = format!("pub struct {of} {{");
     let (_, body) = SOURCE.split_once(&head).unwrap();

@@ -43,7 +43,8 @@ impl Exposure {
         self == Exposure::Network
     }
 
-    /// Refuses to serve a cluster that anyone could take over. Otherwise returns a warning, if there is a risk.
+    /// Refuses to serve a cluster that anyone could take over. Otherwise returns a warning, if there is a
+    /// risk.
     pub fn check(self, has_users: bool, requires_tls: bool) -> Result<Option<&'static str>> {
         match (self, has_users) {
             (Exposure::Loopback, _) => Ok(None),

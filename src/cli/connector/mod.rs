@@ -50,7 +50,8 @@ enum Command {
         /// `earliest`, `latest`, or a time with its zone such as `2027-01-31T08:00:00Z`.
         #[arg(long, value_name = "POSITION")]
         to: Start,
-        /// Reset it even if expired events may then count twice in rolling features, and erased ones come back.
+        /// Reset it even if expired events may then count twice in rolling features, and erased ones come
+        /// back.
         #[arg(long)]
         force: bool,
     },

@@ -134,8 +134,8 @@ impl Proof {
     }
 }
 
-/// Reads back every payment, and checks the received alerts against the decisions. `payments` is the simulation of
-/// `stream`, at its start.
+/// Reads back every payment, and checks the received alerts against the decisions. `payments` is the
+/// simulation of `stream`, at its start.
 pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
@@ -175,7 +175,8 @@ fn by_card(payments: Simulator, sent: &Marks) -> BTreeMap<String, Vec<Payment>> 
     cards
 }
 
-/// Reads the rows of `payments`, and retries until all have their scores and reasons, or `timeout` has elapsed.
+/// Reads the rows of `payments`, and retries until all have their scores and reasons, or `timeout` has
+/// elapsed.
 async fn read_back(map: &Map, payments: &[Payment], timeout: Duration) -> Result<Vec<Option<Row>>> {
     let keys = payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?;
     let start = now();

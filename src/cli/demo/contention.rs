@@ -1,4 +1,5 @@
-//! CPU contention: the CPU time that other programs take while the demo measures. See proc_stat(5) and proc_pid_stat(5).
+//! CPU contention: the CPU time that other programs take while the demo measures. See proc_stat(5) and
+//! proc_pid_stat(5).
 
 use std::fs::read_to_string;
 

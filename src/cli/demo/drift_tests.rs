@@ -1,5 +1,5 @@
-//! Drift on the demo's payments, model and rules, in simulated time. Frauds come in attacks and owners go on sprees, so the rows
-//! are not independent.
+//! Drift on the demo's payments, model and rules, in simulated time. Frauds come in attacks and owners go on
+//! sprees, so the rows are not independent.
 
 use std::collections::HashMap;
 
@@ -41,7 +41,8 @@ impl Served {
     }
 }
 
-/// By the hour: a tenth of the third week's payments, and all of the fourth. The first two weeks fill the cards' windows.
+/// By the hour: a tenth of the third week's payments, and all of the fourth. The first two weeks fill the
+/// cards' windows.
 fn two_weeks() -> Vec<Vec<Served>> {
     let mut ledgers = HashMap::<String, Ledger>::new();
     let mut hours = vec![Vec::new(); 4 * WEEK];

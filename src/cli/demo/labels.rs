@@ -29,7 +29,8 @@ impl Labels {
         Labels { frauds: frauds.peekable(), delay: population.payments_in_days(DELAY_DAYS) }
     }
 
-    /// Labels the frauds that are due once `sent` payments have been sent. One that has expired or was refused stays without.
+    /// Labels the frauds that are due once `sent` payments have been sent. One that has expired or was
+    /// refused stays without.
     pub(super) async fn report(&mut self, map: &Map, sent: u64) -> Result<()> {
         let due = iter::from_fn(|| self.frauds.next_if(|fraud| fraud.id.unsigned_abs() + self.delay <= sent));
         let keys = due.map(|fraud| fraud.key()).collect::<Result<Vec<_>>>()?;

@@ -45,7 +45,8 @@ impl Live {
         }
     }
 
-    /// Reports the progress of `stream` until `work` completes: in the status line on a terminal, otherwise in lines of their own.
+    /// Reports the progress of `stream` until `work` completes: in the status line on a terminal, otherwise
+    /// in lines of their own.
     pub(super) async fn follow<T>(
         &self,
         stream: &Stream,

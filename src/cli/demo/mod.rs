@@ -65,8 +65,8 @@ const MAX_CARDS: i64 = 100_000;
 /// measure latency. Under that load it kills the busiest node, and the others take over. Finally a new client
 /// reads back every acknowledged payment, and the demo recomputes its rolling features and its score offline.
 ///
-/// A debug build measures no speed. It writes a fixed number of payments, of fewer cards and with more fraud, and
-/// does the rest in the same way.
+/// A debug build measures no speed. It writes a fixed number of payments, of fewer cards and with more fraud,
+/// and does the rest in the same way.
 ///
 /// With `--serve` it keeps the cluster and the payments running instead, for the console in a browser.
 #[derive(Debug, Args)]
@@ -100,7 +100,8 @@ pub(super) struct Demo {
     /// Add compromised merchants, and the column `is_fraud_at`: the time at which each fraud becomes known.
     #[arg(long, requires = "write_payments", conflicts_with = "precomputed")]
     chargebacks: bool,
-    /// Number of cards with `--chargebacks`. They belong to one country, and each pays about three times a day.
+    /// Number of cards with `--chargebacks`. They belong to one country, and each pays about three times a
+    /// day.
     #[arg(long, value_name = "N", default_value_t = 500, requires = "chargebacks", value_parser = clap::value_parser!(u32).range(1..=MAX_CARDS))]
     cards: u32,
     /// Random seed of the simulation. The same seed gives the same payments.

@@ -36,7 +36,8 @@ pub(super) fn load(file: &Path, is_precomputed: bool) -> String {
     )
 }
 
-/// The shell command that adds `embergrid` to `PATH`, if this process was started by path, as with `cargo run`.
+/// The shell command that adds `embergrid` to `PATH`, if this process was started by path, as with
+/// `cargo run`.
 fn path() -> Option<String> {
     let is_found = Path::new(&env::args_os().next()?).components().count() == 1;
     let program = env::current_exe().ok()?;

@@ -37,7 +37,8 @@ struct DemoNode {
 }
 
 impl Nodes {
-    /// Starts `count` nodes and bootstraps a cluster. The first listens for clients on `first_port`, or on any if that is 0.
+    /// Starts `count` nodes and bootstraps a cluster. The first listens for clients on `first_port`, or on
+    /// any if that is 0.
     pub(super) async fn start(count: u32, first_port: u16) -> Result<Self> {
         let directory = tempfile::tempdir().map_err(failed("failed to create a temporary directory"))?;
         let ports = (0..count)
@@ -170,7 +171,8 @@ fn options(ports: &[String]) -> Result<runtime::Options> {
     Ok(runtime::Options { seeds: ports.to_vec(), expect, secret, ..runtime::Options::default() })
 }
 
-/// Finds a local port that is free for TCP and UDP. The sockets are closed at once, so that a node can bind the port.
+/// Finds a local port that is free for TCP and UDP. The sockets are closed at once, so that a node can bind
+/// the port.
 fn free_port() -> io::Result<String> {
     loop {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;

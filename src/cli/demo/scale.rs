@@ -1,5 +1,5 @@
-//! The choices that depend on the kind of build. A debug build is many times slower than a release build, so it simulates fewer
-//! cards and measures no speed.
+//! The choices that depend on the kind of build. A debug build is many times slower than a release build, so
+//! it simulates fewer cards and measures no speed.
 
 use crate::{build_kind::BuildKind, payments::Population};
 
@@ -37,8 +37,8 @@ impl Scale {
                 pace: Pace::Fixed { per_second: 120 },
                 serve_rate: 30,
                 kept_payments: 18_000,
-                // So few cards differ so much from week to week that a reference would raise false alerts, and warming up
-                // 4,000 cards would take half an hour.
+                // So few cards differ so much from week to week that a reference would raise false alerts,
+                // and warming up 4,000 cards would take half an hour.
                 warms_up: false,
             },
             BuildKind::Release => Scale {

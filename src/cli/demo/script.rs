@@ -1,7 +1,8 @@
 //! The demo's phases.
 //!
-//! A release build measures speed: it writes at full speed, then at a steady load, and kills a node under that load. A debug
-//! build has no speed worth measuring, so it writes a fixed number of payments at a low rate, and kills a node among them.
+//! A release build measures speed: it writes at full speed, then at a steady load, and kills a node under
+//! that load. A debug build has no speed worth measuring, so it writes a fixed number of payments at a low
+//! rate, and kills a node among them.
 
 use std::time::Duration;
 
@@ -68,7 +69,8 @@ pub(super) struct Speed {
     pub(super) rate: f64,
     pub(super) p50_us: u64,
     pub(super) p99_us: u64,
-    /// The share of the machine's CPU time that other programs took meanwhile; `None` if the system does not tell.
+    /// The share of the machine's CPU time that other programs took meanwhile; `None` if the system does not
+    /// tell.
     pub(super) others_cpu_percent: Option<u64>,
 }
 
@@ -89,7 +91,8 @@ pub(super) struct Script<'a> {
 }
 
 impl Script<'_> {
-    /// Runs the phases, which take about `seconds`. An interrupt shortens them but skips none, so that there is always a report.
+    /// Runs the phases, which take about `seconds`. An interrupt shortens them but skips none, so that there
+    /// is always a report.
     pub(super) async fn play(mut self, pace: Pace, seconds: u64) -> Result<Measured> {
         let live = self.live;
         let stream = self.stream;
@@ -176,7 +179,8 @@ impl Script<'_> {
         Ok(Measured { phases, speed: Some(speed) })
     }
 
-    /// Kills the busiest node, once every partition has a backup. With fewer than three nodes, none is killed.
+    /// Kills the busiest node, once every partition has a backup. With fewer than three nodes, none is
+    /// killed.
     async fn kill_a_node(&mut self) {
         self.nodes.replicated().await;
         let Some(outage) = self.nodes.kill_busiest() else { return };

@@ -26,8 +26,8 @@ use embergrid_api::admin::SetDriftReference;
 use embergrid_base::types::Error;
 use embergrid_client::{Client, Map};
 
-/// The simulation starts again after this many times the payments that are kept: simulated time runs faster than real time, and
-/// the grid refuses payments from the future. By then the first rows have expired.
+/// The simulation starts again after this many times the payments that are kept: simulated time runs faster
+/// than real time, and the grid refuses payments from the future. By then the first rows have expired.
 const EPISODE_FACTOR: u64 = 5;
 /// The factor by which payments come faster during the warm-up.
 const WARM_UP_SPEED: f64 = 100.0;
@@ -191,7 +191,8 @@ mod tests {
         assert!(episode.sent >= week.end + scale.population.payments_in_days(7));
         assert_eq!(map.size().await.unwrap(), episode.sent);
 
-        // Enough payments for a reference would take minutes in a debug build. The refusal shows that the rows were selected.
+        // Enough payments for a reference would take minutes in a debug build. The refusal shows that the
+        // rows were selected.
         let refusal = client.call(drift_reference(week)).await.unwrap_err();
         assert!(refusal.message.ends_with("rows, got 9"), "{refusal}");
     }

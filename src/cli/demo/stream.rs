@@ -87,7 +87,8 @@ impl Stream {
         }
     }
 
-    /// Writes payments (at least one) until `end` completes or the simulation ends, then waits for all replies.
+    /// Writes payments (at least one) until `end` completes or the simulation ends, then waits for all
+    /// replies.
     pub(super) async fn run(&self, arrivals: Arrivals, end: impl Future<Output = ()>) -> Result<Phase> {
         self.run_at_most(MAX_PAYMENTS, arrivals, end).await
     }

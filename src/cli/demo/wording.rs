@@ -10,7 +10,8 @@ use embergrid_api::{
 /// The longest sentence on a terminal of 80 columns, after the name of the step.
 const WIDTH: usize = 66;
 
-/// For example "declined: 13th payment in an hour, new device". Weaker reasons are left out if they do not fit, or have no phrase.
+/// For example "declined: 13th payment in an hour, new device". Weaker reasons are left out if they do not
+/// fit, or have no phrase.
 pub(super) fn sentence(decision: &str, why: &StoredReasons) -> String {
     let mut sentence = if decision == DECLINE { "declined" } else { "held for review" }.to_owned();
     for (rank, reason) in why.reasons.iter().enumerate() {
@@ -26,7 +27,8 @@ pub(super) fn sentence(decision: &str, why: &StoredReasons) -> String {
     sentence
 }
 
-/// The name in a stored rule. None for a fallback, which a late score has caused, and neither the rule nor the reasons.
+/// The name in a stored rule. None for a fallback, which a late score has caused, and neither the rule nor
+/// the reasons.
 pub(super) fn matched_rule(stored: &str) -> Option<&str> {
     stored.split('@').next().filter(|_| !stored.ends_with(FALLBACK_SUFFIX))
 }

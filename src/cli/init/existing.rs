@@ -32,7 +32,8 @@ pub(super) struct Existing {
     pub(super) features: Vec<String>,
     /// The outputs of the cluster's version: the one that scores the map, else the latest.
     pub(super) outputs: Vec<OutputStatus>,
-    /// The model output of each score column in the cluster's binding of this model that a new binding replaces.
+    /// The model output of each score column in the cluster's binding of this model that a new binding
+    /// replaces.
     pub(super) held: BTreeMap<String, String>,
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,
@@ -127,7 +128,8 @@ impl Existing {
         self.version = self.version.max(model.next_version.saturating_sub(1));
     }
 
-    /// Finds the maps that the context looks up, in the cluster or else in the output directory. The trial needs their types.
+    /// Finds the maps that the context looks up, in the cluster or else in the output directory. The trial
+    /// needs their types.
     pub(super) fn find_looked_up(&mut self, env: &CommandEnv, out: &Path, map: &str) -> Result<()> {
         let lookups = self.spec.iter().flat_map(|spec| &spec.context).flat_map(|section| &section.lookups);
         let names: BTreeSet<&str> =
@@ -163,8 +165,8 @@ impl Existing {
         labels.map(|label| label.name.clone()).chain(times).collect()
     }
 
-    /// Whether `outputs` cover those of the cluster's version, with the same standard names and classes. The predicted class
-    /// is optional if there are probabilities.
+    /// Whether `outputs` cover those of the cluster's version, with the same standard names and classes. The
+    /// predicted class is optional if there are probabilities.
     pub(super) fn is_matched_by(&self, outputs: &[OutputSignature]) -> bool {
         let has_probabilities = outputs.iter().any(|output| output.role == OutputRole::Probabilities);
         let is_optional = |old: &OutputStatus| {

@@ -28,7 +28,8 @@ pub(super) struct Input {
     /// Columns in tensor order.
     pub(super) columns: Vec<String>,
     pub(super) found: Found,
-    /// For each column, whether its categories are strings (or else integers); `None` if it has no categories.
+    /// For each column, whether its categories are strings (or else integers); `None` if it has no
+    /// categories.
     text_categories: Vec<Option<bool>>,
     /// Whether null is passed to the model as NaN: the model supports it, or the file has empty cells.
     passes_missing: bool,
@@ -98,7 +99,8 @@ impl Features {
         Ok(Features { inputs, key: reads_key.then(|| key.to_owned()) })
     }
 
-    /// Refuses any fraction for an integer input if the map already stores the column as floats: it would be truncated.
+    /// Refuses any fraction for an integer input if the map already stores the column as floats: it would be
+    /// truncated.
     pub(super) fn check_existing(&self, table: &Table, schema: &Schema) -> Result<()> {
         let is_cut = |seen: &ColumnStats| {
             seen.fractions > 0

@@ -88,7 +88,8 @@ pub(super) fn by_port(
     Ok(inputs.collect())
 }
 
-/// Removes from `free` the column named like a scalar input, which may be the key. Fails if its type does not fit.
+/// Removes from `free` the column named like a scalar input, which may be the key. Fails if its type does not
+/// fit.
 fn take_named<'t>(
     free: &mut Vec<&'t ColumnStats>,
     table: &'t Table,

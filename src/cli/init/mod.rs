@@ -45,18 +45,19 @@ use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, sugges
 
 /// Generate the configuration files to score rows with your own model, from the model and a sample CSV file.
 ///
-/// Features are found by name where the model names them, else by order; guesses are marked in the files. Every row is
-/// scored locally, and rows that the model refuses are reported. If the directory or the cluster already has the model, its next version is written.
+/// Features are found by name where the model names them, else by order; guesses are marked in the files.
+/// Every row is scored locally, and rows that the model refuses are reported. If the directory or the cluster
+/// already has the model, its next version is written.
 ///
-/// For a downloaded model of texts or images, the length, size, pooling and labels come from its configuration, and only the first
-/// rows are scored.
+/// For a downloaded model of texts or images, the length, size, pooling and labels come from its
+/// configuration, and only the first rows are scored.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
 )]
 pub(super) struct Init {
-    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM, an MLflow directory, or a
-    /// directory from Hugging Face or an ONNX file in it.
+    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM,
+    /// an MLflow directory, or a directory from Hugging Face or an ONNX file in it.
     model: PathBuf,
     /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]
@@ -70,7 +71,8 @@ pub(super) struct Init {
     /// The key column [default: a column of unique values with a name such as `id`].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// The model's name [default: the model of the binding in the output directory, else the name of its file or directory].
+    /// The model's name [default: the model of the binding in the output directory, else the name of its file
+    /// or directory].
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// The model's feature columns, in training order.
@@ -79,8 +81,8 @@ pub(super) struct Init {
     /// The tokens that a text is cut to [default: the length in the model's configuration].
     #[arg(long, value_name = "N")]
     max_tokens: Option<usize>,
-    /// Columns with the predictions of the model's own library, to compare every row with: one for each class, or one with the
-    /// score or the class.
+    /// Columns with the predictions of the model's own library, to compare every row with: one for each
+    /// class, or one with the score or the class.
     #[arg(long, value_name = "COLUMN,..", value_delimiter = ',')]
     expect: Vec<String>,
     #[command(flatten)]
@@ -215,7 +217,8 @@ impl Init {
         }
     }
 
-    /// Takes the features from the first of: `--features`, the model's own names, the previous version, the file's column order.
+    /// Takes the features from the first of: `--features`, the model's own names, the previous version, the
+    /// file's column order.
     fn features(&self, table: &Table, model: &Model, existing: &Existing) -> types::Result<Features> {
         let excluded = [self.expect.clone(), existing.labels()].concat();
         let trained = Trained { expected: &excluded, ..Trained::of(model) };
@@ -242,7 +245,8 @@ impl Init {
     }
 }
 
-/// Writes the files and prints the next commands. A failed `--expect` is reported last, so that the manifest exists and can be corrected.
+/// Writes the files and prints the next commands. A failed `--expect` is reported last, so that the manifest
+/// exists and can be corrected.
 fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
     let written = dir.write()?;
     let commands = dir.commands(outcome);

@@ -48,7 +48,8 @@ impl<'a> OutputDir<'a> {
         })
     }
 
-    /// Binds the version by number, because the alias cannot move to a version that the existing binding does not fit.
+    /// Binds the version by number, because the alias cannot move to a version that the existing binding does
+    /// not fit.
     pub(super) fn pin(&mut self) -> Result<()> {
         self.schema = self.sketch.schema(&self.sketch.scores.columns);
         self.binding = carry_over(&self.sketch, self.sketch.binding(&self.sketch.version().to_string()))?;
@@ -154,8 +155,9 @@ impl<'a> OutputDir<'a> {
         !self.sketch.has_tree_shap && binding.is_ok_and(|file| file.spec.reasons.is_some())
     }
 
-    /// The command that replaces the scores of earlier versions, if there are such versions. It is not among the
-    /// [`commands`](Self::commands), because it overwrites what was served, unless it [replaces vectors](Self::replaces_vectors).
+    /// The command that replaces the scores of earlier versions, if there are such versions. It is not among
+    /// the [`commands`](Self::commands), because it overwrites what was served, unless it
+    /// [replaces vectors](Self::replaces_vectors).
     pub(super) fn rescore_command(&self) -> Option<String> {
         let binding = BindingFile::parse("the binding", &self.binding.text).ok()?;
         (self.sketch.existing.version > 0)

@@ -39,8 +39,9 @@ enum Stored {
 }
 
 impl Scores {
-    /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the labels if there are no floats.
-    /// An embedding is one vector. Of a softmax head, the label and its confidence are stored.
+    /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the
+    /// labels if there are no floats. An embedding is one vector. Of a softmax head, the label and its
+    /// confidence are stored.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
         let is_number = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);

@@ -1,4 +1,5 @@
-//! Carries the sections that `init` does not generate, such as `[decision]`, over from earlier definitions of a binding.
+//! Carries the sections that `init` does not generate, such as `[decision]`, over from earlier definitions of
+//! a binding.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use embergrid_base::types::Result;
 /// The tables that depend on the model's version.
 const GENERATED: [&str; 2] = ["features", "outputs"];
 
-/// Appends the sections that a binding file lacks, from the latest file or else from the cluster. The result is then a new file.
+/// Appends the sections that a binding file lacks, from the latest file or else from the cluster. The result
+/// is then a new file.
 pub(super) fn carry_over(sketch: &Sketch<'_>, binding: Document) -> Result<Document> {
     let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
     let own = parse(&binding)?;

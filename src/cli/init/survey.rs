@@ -1,4 +1,5 @@
-//! Detects the decimal separator and the null markers of a CSV file from all its cells. An ambiguous separator is an error.
+//! Detects the decimal separator and the null markers of a CSV file from all its cells. An ambiguous
+//! separator is an error.
 
 use std::io::Read;
 

@@ -355,7 +355,8 @@ impl ColumnStats {
             || self.kind() == Kind::Bool
     }
 
-    /// Like [`fills`](Self::fills), but tolerates text in less than half of the cells. The trial reports those rows.
+    /// Like [`fills`](Self::fills), but tolerates text in less than half of the cells. The trial reports
+    /// those rows.
     pub(super) fn mostly_fills(&self, element: ElementKind) -> bool {
         self.fills(element) || self.numbers * 2 > self.filled
     }

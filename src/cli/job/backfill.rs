@@ -10,16 +10,17 @@ use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrup
 /// `apply` starts this job when a schema adds features, and so does `map load --history`. This command
 /// follows it, or starts it again if it has ended.
 ///
-/// A row gets the values that it would have been served: it counts only the events and labels that the grid knew when
-/// it was written. The job changes no window that was replayed or served, although it counts those rows as done.
+/// A row gets the values that it would have been served: it counts only the events and labels that the grid
+/// knew when it was written. The job changes no window that was replayed or served, although it counts those
+/// rows as done.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job backfill payments")]
 pub(super) struct Backfill {
     /// The map's name.
     map: String,
-    /// Also replace the windows of all rows, served ones included, with those of a replay in the order of event times. This is
-    /// a correction: rows then count events and labels that came after them. Lookups, scores and live window states stay: `job
-    /// rebuild` replaces the latter.
+    /// Also replace the windows of all rows, served ones included, with those of a replay in the order of
+    /// event times. This is a correction: rows then count events and labels that came after them. Lookups,
+    /// scores and live window states stay: `job rebuild` replaces the latter.
     #[arg(long)]
     recompute: bool,
     /// Do not ask for confirmation before replacing served windows.

@@ -31,8 +31,8 @@ pub(crate) async fn watch(
     check_outcome(&job)
 }
 
-/// Fails if the job has failed, was cancelled or is paused, is an update that has refused rows, or is a verification that has
-/// found too many differences.
+/// Fails if the job has failed, was cancelled or is paused, is an update that has refused rows, or is a
+/// verification that has found too many differences.
 pub(crate) fn check_outcome(job: &Job) -> Result {
     let reason = job.reason.as_deref().unwrap_or("unknown reason");
     let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);
@@ -68,7 +68,8 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
     }
 }
 
-/// Shows a progress bar until the job ends or the user interrupts. It does not wait for a job that is paused already.
+/// Shows a progress bar until the job ends or the user interrupts. It does not wait for a job that is paused
+/// already.
 pub(crate) async fn follow(
     env: &CommandEnv,
     mut client: Client,

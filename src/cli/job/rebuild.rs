@@ -8,9 +8,9 @@ use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 
 /// Rebuild the live windows of a map from its stored rows, without blocking writes.
 ///
-/// Use it after removing rows, `map forget` or `cluster reset-lost`; `map correct` runs it itself. New rows then count exactly the
-/// stored ones.
-/// Stored rows keep their features: `job backfill --recompute` replaces those.
+/// Use it after removing rows, `map forget` or `cluster reset-lost`; `map correct` runs it itself. New rows
+/// then count exactly the stored ones. Stored rows keep their features: `job backfill --recompute` replaces
+/// those.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job rebuild payments --entity merchant m-17")]
 pub(super) struct Rebuild {

@@ -9,7 +9,8 @@ use embergrid_api::admin::StartScoring;
 /// Score the stored rows of a map. Scores that a decision was based on are kept, and a row that is written
 /// meanwhile keeps the score of that write.
 ///
-/// The job runs on each partition's primary. It continues if this command ends or a node fails, and does not score a row again.
+/// The job runs on each partition's primary. It continues if this command ends or a node fails, and does not
+/// score a row again.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid job score screening --binding screening-malignant --where 'malignant is null'"

@@ -9,8 +9,8 @@ use embergrid_client::{Invocation, UpdateJobOptions};
 /// Run a SQL update or a WebAssembly processor on the stored rows of a map: exactly once on each row that
 /// exists and matches throughout.
 ///
-/// The job continues if this command ends or a node fails. A row on which the update fails stays as it is, and the command then
-/// ends with an error. In an event map it can change only labels: see `map correct`.
+/// The job continues if this command ends or a node fails. A row on which the update fails stays as it is,
+/// and the command then ends with an error. In an event map it can change only labels: see `map correct`.
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("operation").required(true),
@@ -37,8 +37,8 @@ pub(super) struct Update {
     all: bool,
     #[command(flatten)]
     params: Params,
-    /// Decide a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the scores and the context
-    /// behind it. Only for state maps.
+    /// Decide a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the
+    /// scores and the context behind it. Only for state maps.
     #[arg(long)]
     decide_again: bool,
     /// Start the job and return without waiting for it.

@@ -21,14 +21,15 @@ use crate::{
 
 /// Compare the served features and the live windows of a map with recomputed ones. Nothing changes.
 ///
-/// It reports the share of differing values for each feature, with examples, and fails if a share is above the map's
-/// `rolling.verify.max_share`. To run it on a schedule, set `rolling.verify.every`.
+/// It reports the share of differing values for each feature, with examples, and fails if a share is above
+/// the map's `rolling.verify.max_share`. To run it on a schedule, set `rolling.verify.every`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job verify payments --sample 0.1")]
 pub(super) struct Verify {
     /// The map's name.
     map: String,
-    /// The share of the entities to compare, such as 0.1 [default: the map's `rolling.verify.sample`, or else all].
+    /// The share of the entities to compare, such as 0.1 [default: the map's `rolling.verify.sample`, or else
+    /// all].
     #[arg(long, value_name = "SHARE")]
     sample: Option<f64>,
     /// Start the job and return without waiting for it.

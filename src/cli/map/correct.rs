@@ -14,10 +14,12 @@ use embergrid_client::{
     report::job::{Job, JobState},
 };
 
-/// Correct stored events whose data was wrong, by a SQL update or from a file, and rebuild the windows that have counted them.
+/// Correct stored events whose data was wrong, by a SQL update or from a file, and rebuild the windows that
+/// have counted them.
 ///
-/// No other write changes the fixed columns of an event. A corrected row keeps its features, scores and decisions, and gets the
-/// time of the correction in `__corrected`. The command requires the grants `admin`, `read` and `write`, and is audited.
+/// No other write changes the fixed columns of an event. A corrected row keeps its features, scores and
+/// decisions, and gets the time of the correction in `__corrected`. The command requires the grants `admin`,
+/// `read` and `write`, and is audited.
 ///
 /// A file has the key and the columns to set, as for `map update`.
 #[derive(Debug, Args)]
@@ -102,7 +104,8 @@ impl Correct {
     }
 }
 
-/// Rebuilds the live windows of a map after a correction, and follows that job until it ends or the user interrupts.
+/// Rebuilds the live windows of a map after a correction, and follows that job until it ends or the user
+/// interrupts.
 pub(super) async fn rebuild(env: &CommandEnv, map: &Map) -> Result<Job> {
     let client = env.connect().await?;
     let interrupt = Interrupt::listen()?;

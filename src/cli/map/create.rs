@@ -19,11 +19,12 @@ use embergrid_base::row::{Expiry, size};
 
 /// Create or alter a map: a feature map (typed columns) from its schema file, or a plain map (raw bytes).
 ///
-/// Creating it again with the same definition does nothing. New nullable columns, scores, rolling features, context and computed
-/// columns are added, and a job computes them for the stored rows (lookups only if they are `static`). Rolling features, context and
-/// computed columns that the file lacks are retired. `ttl`, `max_idle`, `max_memory`,
-/// `lateness`, `keep` and `future` become what the definition says, or their defaults. Any other change is a conflict. The answer
-/// says whether the map was created, altered or unchanged, and what holds for the rows and windows that exist.
+/// Creating it again with the same definition does nothing. New nullable columns, scores, rolling features,
+/// context and computed columns are added, and a job computes them for the stored rows (lookups only if they
+/// are `static`). Rolling features, context and computed columns that the file lacks are retired. `ttl`,
+/// `max_idle`, `max_memory`, `lateness`, `keep` and `future` become what the definition says, or their
+/// defaults. Any other change is a conflict. The answer says whether the map was created, altered or
+/// unchanged, and what holds for the rows and windows that exist.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true).args(["schema", "plain"]))]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]
@@ -39,10 +40,12 @@ pub(super) struct Create {
     /// The limit of a plain map's rows in the whole cluster, without backups, such as `2GiB`.
     #[arg(long, value_name = "SIZE", conflicts_with = "schema", value_parser = size::parse_max_memory)]
     max_memory: Option<u64>,
-    /// A plain map's policy at the memory limit: `refuse` new rows, or `evict` rarely read rows to free memory for any map.
+    /// A plain map's policy at the memory limit: `refuse` new rows, or `evict` rarely read rows to free
+    /// memory for any map.
     #[arg(long, value_name = "HOW", conflicts_with = "schema", value_parser = ["refuse", "evict"])]
     when_full: Option<String>,
-    /// Rows of a plain map expire so long after a put, such as `30d`, unless the put has a time to live of its own.
+    /// Rows of a plain map expire so long after a put, such as `30d`, unless the put has a time to live of
+    /// its own.
     #[arg(long, value_name = "TIME", conflicts_with = "schema", value_parser = Expiry::parse_ms)]
     ttl: Option<u64>,
     /// Rows of a plain map expire if they are neither read nor written for so long, such as `30m`.

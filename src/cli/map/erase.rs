@@ -9,10 +9,12 @@ use embergrid_client::Map;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrupt::Interrupt, job};
 
-/// Erase a person: the rows and windows of an entity, its values in other windows and rows, and all of that in the log.
+/// Erase a person: the rows and windows of an entity, its values in other windows and rows, and all of that
+/// in the log.
 ///
-/// The command asks for confirmation, and follows a job until the last byte has left the nodes' disks, which takes at least
-/// `storage.purge_grace_s`. Then it lists what it cannot reach. A sink or subscriber of any map that is further behind than that overruns.
+/// The command asks for confirmation, and follows a job until the last byte has left the nodes' disks, which
+/// takes at least `storage.purge_grace_s`. Then it lists what it cannot reach. A sink or subscriber of any
+/// map that is further behind than that overruns.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map erase payments card-17")]
 pub(super) struct Erase {
@@ -21,10 +23,12 @@ pub(super) struct Erase {
     /// Up to 1,000 entities: values of the map's affinity column, or of `--entity`.
     #[arg(required = true, allow_negative_numbers = true, value_name = "VALUE")]
     values: Vec<String>,
-    /// Another `entity` in the schema or, in a map without windows, a column [default: the affinity column, or else the key].
+    /// Another `entity` in the schema or, in a map without windows, a column [default: the affinity column,
+    /// or else the key].
     #[arg(long, value_name = "ENTITY")]
     entity: Option<String>,
-    /// Also erase an entity of another kind, with all its rows, such as `email=ida@example.org`. It may be repeated.
+    /// Also erase an entity of another kind, with all its rows, such as `email=ida@example.org`. It may be
+    /// repeated.
     #[arg(long, value_name = "ENTITY=VALUE", value_parser = parse_entity)]
     also: Vec<(String, String)>,
     /// Do not ask for confirmation before erasing.

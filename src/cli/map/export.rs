@@ -26,10 +26,11 @@ use embergrid_client::{Cause, Row, Rows, Unscored};
 
 /// Write a map's rows as CSV, JSONL or Parquet that `map load` reads back, with their scores and versions.
 ///
-/// Each row has its key, its columns, `__affinity`, `__version`, and `__model.BINDING` for each binding. In CSV an empty cell is
-/// null and `""` an empty string. Rows are unordered, lack their expiry, and are not a point-in-time snapshot. A map with rolling
-/// features is sorted by `__created`, in memory, and has the admission times of its rows and labels, so that loading the file
-/// as history gives the same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
+/// Each row has its key, its columns, `__affinity`, `__version`, and `__model.BINDING` for each binding. In
+/// CSV an empty cell is null and `""` an empty string. Rows are unordered, lack their expiry, and are not a
+/// point-in-time snapshot. A map with rolling features is sorted by `__created`, in memory, and has the
+/// admission times of its rows and labels, so that loading the file as history gives the same features. Rows
+/// with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" --param risk=0.9"

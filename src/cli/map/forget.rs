@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
-/// Reset the rolling features of one entity, such as a card, or of all idle entities. Rows are not removed, and other entities keep their values: to erase a person, use `map erase`.
+/// Reset the rolling features of one entity, such as a card, or of all idle entities. Rows are not removed,
+/// and other entities keep their values: to erase a person, use `map erase`.
 ///
 /// The next event of a forgotten entity counts as its first. With `--idle` the command asks for confirmation;
 /// if it is interrupted, run it again.
@@ -23,7 +24,8 @@ pub(super) struct Forget {
     /// Another `entity` in the schema, such as `merchant` [default: the affinity column].
     #[arg(long, value_name = "ENTITY", conflicts_with = "idle")]
     entity: Option<String>,
-    /// Forget all entities whose newest event is at least this old, such as `30d`, those of the context included.
+    /// Forget all entities whose newest event is at least this old, such as `30d`, those of the context
+    /// included.
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     idle: Option<Duration>,
     /// Do not ask for confirmation before resetting the rolling features of idle entities.

@@ -10,9 +10,9 @@ use embergrid_client::{LoadMode, LoadOptions, Map, report::job::Job};
 /// Whether a load is history, and when its labels became known.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// Load old events: in a map with context, store them without reads and scores, then replay and score them in the order
-    /// of their times. The file may have the columns of lookups that are not static. A row that differs from a stored event
-    /// corrects it, as `map correct` does. Requires the grant `admin`.
+    /// Load old events: in a map with context, store them without reads and scores, then replay and score
+    /// them in the order of their times. The file may have the columns of lookups that are not static. A row
+    /// that differs from a stored event corrects it, as `map correct` does. Requires the grant `admin`.
     #[arg(long)]
     history: bool,
     /// Do not start the replay, because more history follows. `job backfill` starts it.
@@ -21,7 +21,8 @@ pub(super) struct HistoryArgs {
     /// Load delayed events: each reads its context and is scored now, however old it is.
     #[arg(long, conflicts_with = "history")]
     live: bool,
-    /// Give each true label without a time its row's event time plus this delay, such as `7d`, but no later than now.
+    /// Give each true label without a time its row's event time plus this delay, such as `7d`, but no later
+    /// than now.
     #[arg(long, value_name = "TIME", value_parser = LoadOptions::parse_label_delay)]
     label_delay: Option<Duration>,
 }
@@ -37,7 +38,8 @@ impl HistoryArgs {
     }
 }
 
-/// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user interrupts.
+/// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user
+/// interrupts.
 pub(super) async fn replay(env: &CommandEnv, map: &Map, interrupt: Interrupt) -> Result<Job> {
     let client = env.connect().await?;
     let started = map.start_backfill().await?;
@@ -48,8 +50,8 @@ pub(super) async fn replay(env: &CommandEnv, map: &Map, interrupt: Interrupt) ->
     job::follow(env, client, started, interrupt).await
 }
 
-/// Reports the rows that lack a score after a replay. The job does not count those that a model refuses, for example for the
-/// nulls of a lookup that is not static.
+/// Reports the rows that lack a score after a replay. The job does not count those that a model refuses, for
+/// example for the nulls of a lookup that is not static.
 pub(super) async fn note_unscored(env: &CommandEnv, map: &Map) {
     let description = map.description();
     for binding in &description.bindings {

@@ -8,7 +8,8 @@ use embergrid_base::row::{Kind, Parameter};
 
 /// Set a label of one row, unless somebody else has set it. The audit log records who did.
 ///
-/// It takes the grant `label`, or `read` with `write`. To label many rows from a file, use `embergrid map update`.
+/// It takes the grant `label`, or `read` with `write`. To label many rows from a file, use
+/// `embergrid map update`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map label payments 17 is_fraud true --affinity card-4")]
 pub(super) struct Label {
@@ -30,7 +31,8 @@ pub(super) struct Label {
     previous: Option<String>,
 }
 
-/// Reads a value as JSON, or else as a text. For a label of the type `str` or `bytes`, `12` and `true` are texts too.
+/// Reads a value as JSON, or else as a text. For a label of the type `str` or `bytes`, `12` and `true` are
+/// texts too.
 fn parse_value(text: String, is_text: bool) -> Parameter {
     match serde_json::from_str(&text) {
         Ok(value) if !is_text || matches!(value, Parameter::Null | Parameter::Str(_)) => value,

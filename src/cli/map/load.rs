@@ -43,7 +43,8 @@ pub(super) struct Load {
     #[command(flatten)]
     input: Input,
     /// Skip and count invalid lines and refused rows instead of stopping. A stray quote, a missing column
-    /// that a model reads, a full or unreachable node, a dropped map, or a model input (for stdin, any column) that is added meanwhile still stops the load.
+    /// that a model reads, a full or unreachable node, a dropped map, or a model input (for stdin, any
+    /// column) that is added meanwhile still stops the load.
     #[arg(long)]
     skip_errors: bool,
     /// Succeed even if rows were too late to get rolling features.
@@ -93,7 +94,8 @@ impl Load {
     }
 }
 
-/// Prints the report of a load, with the jobs that have replayed it, and rebuilt the windows that it has corrected.
+/// Prints the report of a load, with the jobs that have replayed it, and rebuilt the windows that it has
+/// corrected.
 fn print(
     env: &CommandEnv,
     loaded: &LoadReport,

@@ -31,7 +31,8 @@ pub(super) struct Put {
     /// key. A map with an affinity column takes it from the row.
     #[arg(long)]
     affinity: Option<String>,
-    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
+    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns` [default: `ms`, where that is
+    /// plausible].
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
     /// Store nothing: print the row with the features, the context and the scores that it would get.

@@ -103,7 +103,8 @@ fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
     columns.iter().map(|column| Field::Column(column.name.clone())).collect()
 }
 
-/// Resolves `--columns`. Skips the key, which is always printed. Fails for an unknown column, with the nearest name.
+/// Resolves `--columns`. Skips the key, which is always printed. Fails for an unknown column, with the
+/// nearest name.
 fn select(schema: &Schema, key_name: &str, names: &[String]) -> types::Result<Vec<Field>> {
     let mut fields = Vec::new();
     for name in names {

@@ -150,7 +150,8 @@ impl Sending {
     }
 }
 
-/// A report as text: the `counts` of the command, the other counts that are not zero, `end`, and a line for each note.
+/// A report as text: the `counts` of the command, the other counts that are not zero, `end`, and a line for
+/// each note.
 pub(super) fn summary(report: &LoadReport, counts: &[(u64, &str)], end: &str) -> String {
     let rare =
         [(report.failed, "failed"), (report.unsent, "not sent"), (report.late, "too late for features")];
@@ -164,7 +165,8 @@ pub(super) fn summary(report: &LoadReport, counts: &[(u64, &str)], end: &str) ->
     lines.join("\n")
 }
 
-/// Dry run: checks a whole file before anything is sent. Returns its lines in the planned order, and the number of valid ones.
+/// Dry run: checks a whole file before anything is sent. Returns its lines in the planned order, and the
+/// number of valid ones.
 async fn validate(
     input: &Input,
     map: &Description,
@@ -194,7 +196,8 @@ async fn validate(
     Ok((if let Some(order) = order { order.sort(lines) } else { lines }, Some(total)))
 }
 
-/// The lines of a file, read on a separate thread, so that a blocking read from a terminal or pipe does not delay Ctrl-C.
+/// The lines of a file, read on a separate thread, so that a blocking read from a terminal or pipe does not
+/// delay Ctrl-C.
 struct ReadAhead {
     lines: mpsc::Receiver<Parsed>,
     interrupt: Interrupt,

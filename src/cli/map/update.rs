@@ -28,8 +28,8 @@ pub(super) struct Update {
     map: String,
     #[command(flatten)]
     input: Input,
-    /// Skip and count invalid lines and refused updates instead of stopping. A full or unreachable node, or a dropped map,
-    /// still stops the command.
+    /// Skip and count invalid lines and refused updates instead of stopping. A full or unreachable node, or a
+    /// dropped map, still stops the command.
     #[arg(long)]
     skip_errors: bool,
 }

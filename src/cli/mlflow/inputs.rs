@@ -8,7 +8,8 @@ use embergrid_node::scoring::{check_order, declared_width, element_kind, find_fe
 const HINT: &str =
     "log the model with the signature of its training data, or give its file to `embergrid init`";
 
-/// A sole input takes all columns in order; each of several takes the column of its name. Without columns, none is described.
+/// A sole input takes all columns in order; each of several takes the column of its name. Without columns,
+/// none is described.
 pub(super) fn describe(model: &Contents, columns: &[String]) -> Result<Vec<InputFile>> {
     if columns.is_empty() {
         return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! Lookups in a YAML document. They run on the parser's events: nothing recurses, and aliases are not expanded.
+//! Lookups in a YAML document. They run on the parser's events: nothing recurses, and aliases are not
+//! expanded.
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 

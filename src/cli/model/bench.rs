@@ -21,13 +21,15 @@ use embergrid_engine::Limits;
 
 /// Measure a model on one thread at several batch sizes.
 ///
-/// The rows are its golden samples, repeated. Without those they are zeros, a text of `max_tokens` tokens, or an image.
+/// The rows are its golden samples, repeated. Without those they are zeros, a text of `max_tokens` tokens, or
+/// an image.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model bench models/payments/1 --batch 1,64,1024")]
 pub(super) struct Bench {
     /// A model file or version directory.
     file: PathBuf,
-    /// Batch sizes in rows, separated by commas [default: 1,8,64,1024; only 1 for a model that runs row by row].
+    /// Batch sizes in rows, separated by commas [default: 1,8,64,1024; only 1 for a model that runs row by
+    /// row].
     #[arg(long, value_name = "ROWS,..", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     batch: Vec<u32>,
     #[command(flatten)]

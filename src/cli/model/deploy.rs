@@ -19,23 +19,25 @@ use embergrid_client::{Deployment, Timestamp};
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version directory with its manifest, an MLflow directory, or a bare model file, which inherits the features, nulls and backend of the
-    /// previous version.
+    /// A version directory with its manifest, an MLflow directory, or a bare model file, which inherits the
+    /// features, nulls and backend of the previous version.
     path: PathBuf,
     /// The version, if the manifest has none; never reused.
     #[arg(long, value_name = "N")]
     version: Option<u32>,
-    /// The end of the training data, as a date or in RFC 3339: backtests leave out earlier rows. It overrides the manifest's.
+    /// The end of the training data, as a date or in RFC 3339: backtests leave out earlier rows. It overrides
+    /// the manifest's.
     #[arg(long, value_name = "TIME", value_parser = Timestamp::from_time_or_date)]
     trained_until: Option<Timestamp>,
     /// Move this alias to the version once it is deployed.
     #[arg(long, value_name = "NAME")]
     alias: Option<String>,
-    /// Move the alias even if it fills a vector column. Vectors of two versions cannot be compared: run `job score` next.
+    /// Move the alias even if it fills a vector column. Vectors of two versions cannot be compared: run
+    /// `job score` next.
     #[arg(long, requires = "alias")]
     force: bool,
-    /// Reference rows for drift reports and explanations, such as the training data: a CSV, JSONL or Parquet file with at least
-    /// 1,000 rows, and a column for each feature.
+    /// Reference rows for drift reports and explanations, such as the training data: a CSV, JSONL or Parquet
+    /// file with at least 1,000 rows, and a column for each feature.
     #[arg(long, value_name = "FILE")]
     reference: Option<PathBuf>,
 }

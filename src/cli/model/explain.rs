@@ -15,7 +15,8 @@ pub(super) struct Explain {
     model: String,
     /// A JSON object with every feature.
     row: String,
-    /// The score as a binding names it, such as `probabilities.fraud` [default: the only one; of two classes, the positive one].
+    /// The score as a binding names it, such as `probabilities.fraud` [default: the only one; of two classes,
+    /// the positive one].
     #[arg(long, value_name = "OUTPUT")]
     score: Option<String>,
 }

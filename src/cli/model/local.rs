@@ -16,8 +16,8 @@ use embergrid_node::scoring::{format_of, options_for, rewrite};
 /// The option `--backend` of the commands that run a model in this process.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct BackendFlag {
-    /// The backend that runs the model: `native`, `ndarray`, or `wgpu` in a build with the feature `gpu` [default: that of the
-    /// manifest, or else `ndarray` for burn models and `native` for the others].
+    /// The backend that runs the model: `native`, `ndarray`, or `wgpu` in a build with the feature `gpu`
+    /// [default: that of the manifest, or else `ndarray` for burn models and `native` for the others].
     #[arg(long)]
     pub(super) backend: Option<Backend>,
 }

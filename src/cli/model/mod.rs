@@ -72,7 +72,8 @@ fn aliases(spec: &ModelSpec) -> Vec<String> {
     spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect()
 }
 
-/// The names of an output's elements. Of an embedding or of many classes, only the first ones and their number.
+/// The names of an output's elements. Of an embedding or of many classes, only the first ones and their
+/// number.
 fn elements(names: &[String]) -> String {
     const MAX_LISTED: usize = 20;
     match names.len() {

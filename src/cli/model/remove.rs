@@ -10,7 +10,8 @@ use crate::{
 };
 use embergrid_base::types::Error;
 
-/// Remove a version of a model, or the whole model: every node frees its memory and its file. Stored scores stay.
+/// Remove a version of a model, or the whole model: every node frees its memory and its file. Stored scores
+/// stay.
 ///
 /// Refused while a binding uses it, or an alias names that one version.
 #[derive(Debug, Args)]

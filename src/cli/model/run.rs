@@ -18,8 +18,8 @@ use embergrid_engine::{Data, Tensor, TensorView};
 
 /// Score a file's rows with a model file locally, without a cluster.
 ///
-/// Columns are matched with the manifest's features by name. Without a manifest, inputs that are named scalars are
-/// matched by name, and one matrix takes the columns in their order.
+/// Columns are matched with the manifest's features by name. Without a manifest, inputs that are named
+/// scalars are matched by name, and one matrix takes the columns in their order.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid model run models/breast-cancer/1 --input models/breast-cancer/data.csv"

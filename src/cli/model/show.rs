@@ -18,11 +18,12 @@ use embergrid_api::resource::{
 use embergrid_base::types::{self, Error};
 use embergrid_engine::processing::EMBEDDING;
 
-/// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents of a model file.
+/// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents
+/// of a model file.
 ///
-/// For a file: its inputs, outputs, operators, parameters and size, the cost per row on this machine, and any reasons why a
-/// deploy would be refused. For both: what executes the model, and which node of its graph, if any, keeps it from the columnar
-/// program.
+/// For a file: its inputs, outputs, operators, parameters and size, the cost per row on this machine, and any
+/// reasons why a deploy would be refused. For both: what executes the model, and which node of its graph, if
+/// any, keeps it from the columnar program.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model show models/payments/1/model.onnx")]
 pub(super) struct Show {

@@ -29,14 +29,15 @@ use embergrid_node::scoring::Signature;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model verify models/ --rtol 1e-5 --atol 1e-5")]
 pub(super) struct Verify {
-    /// Directories to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with `test_data_set_*`.
-    /// With `--expect`: one model file or version directory.
+    /// Directories to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with
+    /// `test_data_set_*`. With `--expect`: one model file or version directory.
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
     /// Rows (CSV or JSONL) with the features and the columns of `--expect`.
     #[arg(long, alias = "input", value_name = "FILE", requires = "expect")]
     rows: Option<PathBuf>,
-    /// Columns with the predictions of the model's own library: one for each class, or one with the score or the class.
+    /// Columns with the predictions of the model's own library: one for each class, or one with the score or
+    /// the class.
     #[arg(long, value_name = "COLUMN,..", value_delimiter = ',', requires = "rows")]
     expect: Vec<String>,
     #[command(flatten)]

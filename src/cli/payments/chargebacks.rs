@@ -25,7 +25,8 @@ pub(crate) struct Chargebacks {
 }
 
 impl Chargebacks {
-    /// Creates the stream for a seed. All cards belong to one country, so that even a few share their merchants.
+    /// Creates the stream for a seed. All cards belong to one country, so that even a few share their
+    /// merchants.
     pub(crate) fn new(seed: u64, cards: usize) -> Chargebacks {
         let mut draw = Draw::new(!seed);
         let country = draw.below(COUNTRIES.len());

@@ -1,4 +1,5 @@
-//! Random sampling. It uses only `+ - * /` and square roots, so that a seed gives the same payments on every machine.
+//! Random sampling. It uses only `+ - * /` and square roots, so that a seed gives the same payments on every
+//! machine.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};

@@ -1,4 +1,5 @@
-//! The inputs of the payments model: the SQL expressions of `cluster/payments.binding.toml`, computed without the grid.
+//! The inputs of the payments model: the SQL expressions of `cluster/payments.binding.toml`, computed without
+//! the grid.
 
 use std::collections::HashMap;
 
@@ -72,7 +73,8 @@ impl Payment {
 }
 
 impl Simulator {
-    /// Yields each payment with the model's inputs, as computed by a client that keeps the card ledgers itself.
+    /// Yields each payment with the model's inputs, as computed by a client that keeps the card ledgers
+    /// itself.
     pub fn precomputed(self) -> impl Iterator<Item = (Payment, Inputs<'static>)> {
         let mut ledgers: HashMap<String, Ledger> = HashMap::new();
         self.map(move |payment| {

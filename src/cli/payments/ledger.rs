@@ -1,8 +1,8 @@
 //! A reference implementation of the rolling features in `cluster/payments.schema.toml`, computed from a list
 //! of all of a card's payments.
 //!
-//! It follows `src/docs/reference/rolling.md` and shares no code with the grid, so the demo can check the grid's values
-//! against it.
+//! It follows `src/docs/reference/rolling.md` and shares no code with the grid, so the demo can check the
+//! grid's values against it.
 
 use embergrid_base::{row::Scalar, types::Timestamp};
 

@@ -39,8 +39,8 @@ impl Population {
     /// The population that the model was trained on.
     pub(super) const FULL: Population = Population { cards: 4_000, attack_chance: 0.0016 };
 
-    /// A population for a few thousand payments. Spread over the full one, they would leave most cards without a history, and
-    /// hardly any would be a fraud.
+    /// A population for a few thousand payments. Spread over the full one, they would leave most cards
+    /// without a history, and hardly any would be a fraud.
     pub(super) const SMALL: Population = Population { cards: 200, attack_chance: 0.005 };
 
     /// The approximate number of payments in so many simulated days.
@@ -57,7 +57,8 @@ const START: i64 = 1_704_067_200_000;
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// The number of warm-up payments per card that are discarded, so that the stream starts with attacks and trips in progress.
+/// The number of warm-up payments per card that are discarded, so that the stream starts with attacks and
+/// trips in progress.
 const WARM_UP: usize = 5;
 
 /// One card payment as a terminal reports it, with its fraud label.

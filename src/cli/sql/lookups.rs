@@ -10,7 +10,8 @@ use embergrid_client::{Client, Statement};
 #[derive(Debug, Args)]
 #[group(skip)]
 pub(super) struct Lookups {
-    /// Read the row of KEY in MAP first, and make each of its columns the parameter `NAME_COLUMN`; repeat it for more.
+    /// Read the row of KEY in MAP first, and make each of its columns the parameter `NAME_COLUMN`; repeat it
+    /// for more.
     #[arg(long = "lookup", value_name = "NAME=MAP:KEY", value_parser = parse_lookup)]
     lookups: Vec<Lookup>,
     /// The affinity of the key of the lookup NAME.

@@ -25,8 +25,9 @@ use embergrid_service::row_json::Members;
 ///
 /// A terminal gets a table. A pipe or a file gets one JSON object per row, as does `--json`.
 ///
-/// Without a statement it reads statements from stdin, each up to a line that ends with `;`. On a terminal that is a prompt: Ctrl-C
-/// cancels a query, Ctrl-D exits, and the history is kept in `~/.embergrid_history`. Otherwise the first error ends the command.
+/// Without a statement it reads statements from stdin, each up to a line that ends with `;`. On a terminal
+/// that is a prompt: Ctrl-C cancels a query, Ctrl-D exits, and the history is kept in `~/.embergrid_history`.
+/// Otherwise the first error ends the command.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid sql \"SELECT diagnosis, count(*), avg(malignant) FROM screening GROUP BY diagnosis\""

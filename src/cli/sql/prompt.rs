@@ -18,7 +18,8 @@ const HISTORY_FILE: &str = ".embergrid_history";
 struct Pending(String);
 
 impl Pending {
-    /// Adds a line, and returns the statement if the line ends it. Blank lines and comments between statements are skipped.
+    /// Adds a line, and returns the statement if the line ends it. Blank lines and comments between
+    /// statements are skipped.
     fn push(&mut self, line: &str) -> Option<String> {
         // Pasted text may have several lines.
         let is_blank = line.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--"));

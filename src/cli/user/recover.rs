@@ -11,8 +11,8 @@ use embergrid_node::runtime::TokenRequest;
 
 /// Get a new administrator's token after it was lost, and print it.
 ///
-/// Run it on the machine of a running node, as a user who can write to its data directory; it needs no token. The administrator's
-/// current token is revoked immediately. The node records this in its audit log.
+/// Run it on the machine of a running node, as a user who can write to its data directory; it needs no token.
+/// The administrator's current token is revoked immediately. The node records this in its audit log.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user recover --data-dir /var/lib/embergrid")]
 pub(super) struct Recover {

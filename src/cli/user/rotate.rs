@@ -9,8 +9,9 @@ use crate::{command_env::CommandEnv, failure::Result};
 
 /// Give a user a new access token, and print it.
 ///
-/// The current token stays valid for a while, so that clients can switch one by one. Use `--overlap 0` to revoke it immediately
-/// if it has leaked. A user has at most two tokens: rotating again revokes the older one at once, whatever its overlap was.
+/// The current token stays valid for a while, so that clients can switch one by one. Use `--overlap 0` to
+/// revoke it immediately if it has leaked. A user has at most two tokens: rotating again revokes the older
+/// one at once, whatever its overlap was.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user rotate checkout --overlap 86400")]
 pub(super) struct Rotate {

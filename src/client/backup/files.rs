@@ -9,7 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The place of the files of one backup.
 pub trait BackupStore: Sync {
-    /// The file that lists the others with their XXH3 checksums. It is written last: without it, a backup is incomplete.
+    /// The file that lists the others with their XXH3 checksums. It is written last: without it, a backup is
+    /// incomplete.
     const CHECKSUMS: &str = "checksums";
     /// The file that has the definitions.
     const METADATA: &str = "metadata.json";

@@ -42,22 +42,24 @@ pub struct Restored {
     pub rows: u64,
     /// The rows that had already expired: they are removed at once.
     pub expired: u64,
-    /// The users that the cluster has gained. They have the access tokens that they had at the time of the backup.
+    /// The users that the cluster has gained. They have the access tokens that they had at the time of the
+    /// backup.
     pub users: Vec<String>,
-    /// The restored bindings that have a candidate, each with its stage, such as `guarded canary for 5 %`. Their rollouts go on.
+    /// The restored bindings that have a candidate, each with its stage, such as `guarded canary for 5 %`.
+    /// Their rollouts go on.
     pub candidates: BTreeMap<String, String>,
 }
 
 impl Client {
-    /// Writes the cluster's rows, window states, resources and the positions of its sources into a directory that is new, empty, or
-    /// left by a backup that failed. Writes continue meanwhile; each partition is a point-in-time snapshot. `progress` receives
-    /// the size of each chunk, in bytes.
+    /// Writes the cluster's rows, window states, resources and the positions of its sources into a directory
+    /// that is new, empty, or left by a backup that failed. Writes continue meanwhile; each partition is a
+    /// point-in-time snapshot. `progress` receives the size of each chunk, in bytes.
     pub async fn backup(&self, directory: &Path, progress: impl FnMut(u64)) -> Result<BackupSummary> {
         self.backup_to(&BackupDirectory::create(directory).await?, false, progress).await
     }
 
-    /// Like [`backup`](Self::backup), into an empty store. With `skip_lost`, it leaves out the partitions and model files that no
-    /// running node has. The summary lists them.
+    /// Like [`backup`](Self::backup), into an empty store. With `skip_lost`, it leaves out the partitions and
+    /// model files that no running node has. The summary lists them.
     pub async fn backup_to(
         &self,
         store: &impl BackupStore,
@@ -81,9 +83,9 @@ impl Client {
         writer.finish().await
     }
 
-    /// Fills an empty cluster of any size from the backup in a directory. All files are checked first. The cluster refuses reads
-    /// and writes until it is done; after an interruption, call it again, or [`AbortRestore`](crate::admin::AbortRestore).
-    /// `progress` receives the size of each chunk, in bytes.
+    /// Fills an empty cluster of any size from the backup in a directory. All files are checked first. The
+    /// cluster refuses reads and writes until it is done; after an interruption, call it again, or
+    /// [`AbortRestore`](crate::admin::AbortRestore). `progress` receives the size of each chunk, in bytes.
     pub async fn restore(&self, directory: &Path, progress: impl FnMut(u64)) -> Result<Restored> {
         let backup = BackupReader::open(BackupDirectory::open(directory)?).await?;
         self.restore_from(&backup, RestoreScope::Cluster, progress).await

@@ -15,8 +15,8 @@ use crate::{
 };
 use embergrid_base::session::Caller;
 
-/// Resolves to the answers to a call's operations, in their order. Dropping it cancels the call; operations that were sent may
-/// still take effect.
+/// Resolves to the answers to a call's operations, in their order. Dropping it cancels the call; operations
+/// that were sent may still take effect.
 #[derive(Debug)]
 #[must_use = "nothing is sent before the call is awaited"]
 pub(crate) struct CallFuture<'a> {

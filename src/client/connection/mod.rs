@@ -1,9 +1,9 @@
 //! One connection to the cluster: a session that all callers share, and a stream of it to each node.
 //!
-//! A caller submits its operations to the session and wakes the writers of the streams that carry them. The transport
-//! polls a writer whenever it has capacity, and the writer then puts all queued operations into one frame. So a frame holds what
-//! arrived while the previous one was written: batches grow with the load. While a node is busy, its writer also waits
-//! for the replies to the previous frame ([`Session::held_until_us`]).
+//! A caller submits its operations to the session and wakes the writers of the streams that carry them. The
+//! transport polls a writer whenever it has capacity, and the writer then puts all queued operations into one
+//! frame. So a frame holds what arrived while the previous one was written: batches grow with the load. While
+//! a node is busy, its writer also waits for the replies to the previous frame ([`Session::held_until_us`]).
 //!
 //! One task runs the session's timers ([`timers`]), and one task per node keeps a stream open ([`maintain`]).
 
@@ -34,9 +34,11 @@ use embergrid_base::{
 
 /// The backoff for operations that found no serving primary.
 const MISROUTED_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
-/// A node that was superseded as primary and still owes replies is disconnected after being silent for this long.
+/// A node that was superseded as primary and still owes replies is disconnected after being silent for this
+/// long.
 const SUPERSEDED_TIMEOUT: Duration = Duration::from_millis(250);
-/// The grace period after a broken stream, before operations are routed through another node. It is longer than a failover takes.
+/// The grace period after a broken stream, before operations are routed through another node. It is longer
+/// than a failover takes.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// The longest wait for the nodes to confirm the end of a session.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,7 +71,8 @@ struct State {
     last_stream: u64,
     /// Nodes to which a task keeps a stream open.
     maintained: BTreeSet<NodeId>,
-    /// Addresses at which nodes were reached by discovery. The addresses that they advertise may not be reachable from here.
+    /// Addresses at which nodes were reached by discovery. The addresses that they advertise may not be
+    /// reachable from here.
     reached_at: BTreeMap<NodeId, String>,
     /// Whether a task looks for any node at the user's addresses.
     is_discovering: bool,
@@ -219,7 +222,8 @@ impl Shared {
         self.started.elapsed().as_micros() as u64
     }
 
-    /// Completes an input to the session: delivers the answers, ends abandoned streams, and wakes callers and writers.
+    /// Completes an input to the session: delivers the answers, ends abandoned streams, and wakes callers and
+    /// writers.
     fn finish(
         &self,
         mut state: MutexGuard<'_, State>,

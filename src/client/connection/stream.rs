@@ -102,8 +102,9 @@ impl Stream for Writer {
         }
         stream.is_holding = false;
         if this.is_idle && session.wants_to_send(link) {
-            // Callers that were answered together submit together again, and the first of them has caused this poll. Yielding
-            // once lets the others submit too, so that all their operations share a frame.
+            // Callers that were answered together submit together again, and the first of them has caused
+            // this poll. Yielding once lets the others submit too, so that all their operations share a
+            // frame.
             this.is_idle = false;
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -125,7 +126,8 @@ impl Stream for Writer {
             }));
         }
         if *is_closed {
-            // The reader stays until the node ends the stream: dropping it earlier would reset the stream, and lose the goodbye.
+            // The reader stays until the node ends the stream: dropping it earlier would reset the stream,
+            // and lose the goodbye.
             this.said_goodbye = true;
             return Poll::Ready(Some(ClientFrame { goodbye: true, ..Default::default() }));
         }
@@ -135,8 +137,8 @@ impl Stream for Writer {
     }
 }
 
-/// Opens a stream over a channel to the node at an address, and waits until the node has answered `hello`. If `expected` is
-/// given, any other node is refused.
+/// Opens a stream over a channel to the node at an address, and waits until the node has answered `hello`. If
+/// `expected` is given, any other node is refused.
 pub(super) async fn open_stream(
     shared: &Arc<Shared>,
     address: &str,

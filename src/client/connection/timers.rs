@@ -12,7 +12,8 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 /// After this many ticks without any stream, discovery restarts from the user's addresses.
 const MAX_DISCONNECTED_TICKS: u32 = 10;
 
-/// Runs the session's timers until the connection is closed, and starts a task for each node that joins the cluster.
+/// Runs the session's timers until the connection is closed, and starts a task for each node that joins the
+/// cluster.
 pub(super) async fn run_timers(shared: Arc<Shared>) {
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,4 +1,5 @@
-//! Prints an alert for each payment with a high fraud score, and resumes where it stopped when it is restarted.
+//! Prints an alert for each payment with a high fraud score, and resumes where it stopped when it is
+//! restarted.
 //!
 //! Prepare a node as for the example `payments`, then run from the root of the repository:
 //!

@@ -1,4 +1,5 @@
-//! Scores card payments as they are written. The grid adds each card's recent activity to the inputs of the model.
+//! Scores card payments as they are written. The grid adds each card's recent activity to the inputs of the
+//! model.
 //!
 //! Start `embergrid node`, then run from the root of the repository:
 //!
@@ -68,7 +69,8 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// A purchase near home. Then an unknown device abroad tests the card with small amounts, and spends a large one.
+/// A purchase near home. Then an unknown device abroad tests the card with small amounts, and spends a large
+/// one.
 fn stolen_card() -> [Payment; 4] {
     let groceries = Payment {
         card: CARD,

@@ -1,4 +1,5 @@
-//! Loads 569 tumours in one batch, finds those where the model contradicts the diagnosis, and corrects a measurement.
+//! Loads 569 tumours in one batch, finds those where the model contradicts the diagnosis, and corrects a
+//! measurement.
 //!
 //! Start `embergrid node`, then run from the root of the repository:
 //!

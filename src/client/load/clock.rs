@@ -14,8 +14,8 @@ use crate::{
 /// The longest wait for a node's clock. If that node is down, the rows for the others must not wait for it.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
-/// A reading of cluster time, which the client's monotonic clock carries forward. The client's wall clock may be wrong, and a
-/// batch must fall between the writes before it and after it, which the nodes date.
+/// A reading of cluster time, which the client's monotonic clock carries forward. The client's wall clock may
+/// be wrong, and a batch must fall between the writes before it and after it, which the nodes date.
 #[derive(Debug)]
 pub(super) struct ClusterClock {
     read_us: i64,

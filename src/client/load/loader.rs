@@ -66,13 +66,16 @@ pub struct Loaded {
     pub report: LoadReport,
 }
 
-/// Loads packed rows or patches into one map, with retries. Writes of one row, and events of one entity, keep their order.
+/// Loads packed rows or patches into one map, with retries. Writes of one row, and events of one entity, keep
+/// their order.
 ///
-/// [`run`](Self::run) loads rows from memory. For a longer input, [push](Self::push) some rows and [send](Self::send) until that
-/// returns `None`; at the end, [close](Self::close) the loader, send again, and get the [report](Self::report).
+/// [`run`](Self::run) loads rows from memory. For a longer input, [push](Self::push) some rows and
+/// [send](Self::send) until that returns `None`; at the end, [close](Self::close) the loader, send again, and
+/// get the [report](Self::report).
 ///
-/// Updates whose keys lack their affinity are held for one scan of the map's keys, at the end or once they take 1 GiB.
-/// With an [idempotency key](Map::with_idempotency_key), the loader keeps the key of each row until it is dropped.
+/// Updates whose keys lack their affinity are held for one scan of the map's keys, at the end or once they
+/// take 1 GiB. With an [idempotency key](Map::with_idempotency_key), the loader keeps the key of each row
+/// until it is dropped.
 #[derive(Debug)]
 pub struct Loader {
     map: Map,
@@ -102,15 +105,16 @@ impl Loader {
         }
     }
 
-    /// Resolves to a warning as soon as retries have slowed the load to single rows, or to `None` when the loader is dropped. The
-    /// [report](Self::report) has that warning too.
+    /// Resolves to a warning as soon as retries have slowed the load to single rows, or to `None` when the
+    /// loader is dropped. The [report](Self::report) has that warning too.
     pub fn pace_warning(&mut self) -> impl Future<Output = Option<&'static str>> + use<> {
         let (listener, warning) = oneshot::channel();
         self.pace_listener = Some(listener);
         async { warning.await.ok() }
     }
 
-    /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while others are in flight.
+    /// Loads all rows; an error stands for a malformed one. If the plan allows, it reads the next rows while
+    /// others are in flight.
     ///
     /// # Errors
     /// `invalid` if a row refuses the input, before anything is sent; or the error of a scan.
@@ -131,8 +135,8 @@ impl Loader {
         Ok(Loaded { results, report: self.report().await })
     }
 
-    /// Puts the rows at the positions that are due, without a report, and without retries beyond those of the session. The other
-    /// rows only count as occurrences, and their results are placeholders.
+    /// Puts the rows at the positions that are due, without a report, and without retries beyond those of the
+    /// session. The other rows only count as occurrences, and their results are placeholders.
     pub(super) async fn put_once(
         mut self,
         rows: Vec<Packed>,
@@ -204,7 +208,8 @@ impl Loader {
         self.occurrences.count(whole.as_ref().unwrap_or(key))
     }
 
-    /// Counts a row that could not be read or pushed. Returns its error: as `Ok` if the load skips it, as `Err` if the load must end.
+    /// Counts a row that could not be read or pushed. Returns its error: as `Ok` if the load skips it, as
+    /// `Err` if the load must end.
     pub fn reject(&mut self, fault: Fault) -> Result<Error> {
         self.load.reject(fault)
     }
@@ -214,7 +219,8 @@ impl Loader {
         self.queue.is_closed = true;
     }
 
-    /// Sends a part of the queued rows, and returns the final answers in any order; `None` if it needs more rows or is done.
+    /// Sends a part of the queued rows, and returns the final answers in any order; `None` if it needs more
+    /// rows or is done.
     ///
     /// # Errors
     /// If the scan fails, the updates that are held have no answer yet.
@@ -290,7 +296,8 @@ impl Loader {
                 }
                 tokio::time::sleep(backoff).await;
             }
-            // The refusal of a closed client would blame the rows, and deny that an attempt may have taken effect.
+            // The refusal of a closed client would blame the rows, and deny that an attempt may have taken
+            // effect.
             if self.map.client().is_closed() {
                 self.load.give_up(Error::unavailable("the client was closed during the load"));
             }
@@ -307,7 +314,8 @@ impl Loader {
         ClusterClock::read(&self.map, self.load.key(first), part[first.row].verb.row()).await
     }
 
-    /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would wait for the timeout.
+    /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would
+    /// wait for the timeout.
     fn takes_turns(&self) -> bool {
         self.load.plan().has_live_events()
             && !self.has_outage
@@ -365,14 +373,16 @@ impl Loader {
         LoadAnswer { position, key, result }
     }
 
-    /// The report. Get it before a replay starts: for its warnings, it scans the map after new rows of history, and reads two
-    /// rows after old labels. That needs the grant `read`. It also warns while a replay is under way.
+    /// The report. Get it before a replay starts: for its warnings, it scans the map after new rows of
+    /// history, and reads two rows after old labels. That needs the grant `read`. It also warns while a
+    /// replay is under way.
     pub async fn report(&self) -> LoadReport {
         let found = self.may_have_windows().await;
         self.load.report(&self.map.description().name, found)
     }
 
-    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile is not missed.
+    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile
+    /// is not missed.
     async fn may_have_windows(&self) -> Result<bool> {
         Ok(match self.load.past_events_check() {
             None => false,

@@ -28,16 +28,18 @@ pub type Updated = RowOutcome<RowVersion>;
 type Packed = Result<(Key, LoadValue)>;
 
 impl Map {
-    /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys the last wins, or in an event map the first. If rows
-    /// leave out a column, one more request asks which columns the models read now.
+    /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys
+    /// the last wins, or in an event map the first. If rows leave out a column, one more request asks which
+    /// columns the models read now.
     ///
-    /// In a map with rolling features or context windows they count by event time, then key, and each entity keeps that order through
-    /// retries and failovers. If a row times out or is refused as `overloaded`, the later ones of its entity fail too. See [`Put::too_late`]
-    /// and [`Put::overwrote`].
+    /// In a map with rolling features or context windows they count by event time, then key, and each entity
+    /// keeps that order through retries and failovers. If a row times out or is refused as `overloaded`, the
+    /// later ones of its entity fail too. See [`Put::too_late`] and [`Put::overwrote`].
     ///
     /// # Errors
-    /// Nothing is stored if a row lacks a field that a model reads (`None` is a value). Nor is it in a map with context if a row is
-    /// more than the map's lateness old: call [`load`](Self::load), which says whether the rows are history.
+    /// Nothing is stored if a row lacks a field that a model reads (`None` is a value). Nor is it in a map
+    /// with context if a row is more than the map's lateness old: call [`load`](Self::load), which says
+    /// whether the rows are history.
     ///
     /// # Examples
     /// ```no_run
@@ -91,8 +93,9 @@ impl Map {
         Loader::new(self.clone(), rows.plan, LoadInput::Rows).put_once(rows.packed, is_due).await
     }
 
-    /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does. Without rolling features and labels they
-    /// are one batch, where equal keys keep their order unless a row has to be sent again.
+    /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does. Without rolling
+    /// features and labels they are one batch, where equal keys keep their order unless a row has to be sent
+    /// again.
     pub async fn put_all_raw<K: IntoKey>(
         &self,
         entries: impl IntoIterator<Item = (K, Bytes)>,
@@ -106,16 +109,18 @@ impl Map {
         Loader::new(self.clone(), plan, LoadInput::Rows).put_once(rows, |_| true).await
     }
 
-    /// Loads rows as history, live, or as [updates](Self::update_all), and reports on them. Unlike [`put_all`](Self::put_all), it
-    /// retries rows that miss their deadline or meet an overloaded node, in smaller batches.
+    /// Loads rows as history, live, or as [updates](Self::update_all), and reports on them. Unlike
+    /// [`put_all`](Self::put_all), it retries rows that miss their deadline or meet an overloaded node, in
+    /// smaller batches.
     ///
     /// In a map with context, new rows of history have no context and no scores until a
-    /// [backfill](Self::start_backfill) replays them. This call does not start it: load all history first. Such rows
-    /// may bring the columns of lookups that are not static.
+    /// [backfill](Self::start_backfill) replays them. This call does not start it: load all history first.
+    /// Such rows may bring the columns of lookups that are not static.
     ///
     /// # Errors
-    /// Those of `put_all`. Nothing is stored either if a row is malformed and errors are [not skipped](LoadOptions::skip_errors), if
-    /// the label delay does not apply to the map, or if a label's time is missing in history, in the future, or not after its row's.
+    /// Those of `put_all`. Nothing is stored either if a row is malformed and errors are
+    /// [not skipped](LoadOptions::skip_errors), if the label delay does not apply to the map, or if a label's
+    /// time is missing in history, in the future, or not after its row's.
     ///
     /// # Examples
     /// ```no_run
@@ -152,10 +157,12 @@ impl Map {
         Loader::new(self.clone(), plan, LoadInput::Rows).run(&mut rows.into_iter()).await
     }
 
-    /// Sets some columns of existing rows: those that each value has fields for, nulls included. Each row has its own result.
+    /// Sets some columns of existing rows: those that each value has fields for, nulls included. Each row has
+    /// its own result.
     ///
-    /// No row is created. A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A key
-    /// takes its affinity from the value; those without one are [looked up](Loader). It requires the grants `read` and `write`.
+    /// No row is created. A row keeps its other columns, its rolling features and its expiry. Of equal keys
+    /// the last wins. A key takes its affinity from the value; those without one are [looked up](Loader). It
+    /// requires the grants `read` and `write`.
     ///
     /// # Errors
     /// If a scan fails, the updates that needed none may have been applied.

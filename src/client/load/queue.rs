@@ -1,6 +1,8 @@
-//! PURE: the rows of a load that wait to be sent. Updates whose keys lack their affinity are held for one scan of the map's keys.
+//! PURE: the rows of a load that wait to be sent. Updates whose keys lack their affinity are held for one
+//! scan of the map's keys.
 //!
-//! Where the affinity is no column, such a key may be complete: it is tried first, and held only if it is absent.
+//! Where the affinity is no column, such a key may be complete: it is tried first, and held only if it is
+//! absent.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -47,9 +49,11 @@ pub(super) struct Queue {
     pub(super) lookup: Option<KeyLookup>,
     held: VecDeque<Entry>,
     held_bytes: usize,
-    /// The keys that are held because they were absent. Their rows may be created meanwhile, so their later updates are held too.
+    /// The keys that are held because they were absent. Their rows may be created meanwhile, so their later
+    /// updates are held too.
     absent: HashSet<Key>,
-    /// Whether some updates are held without having been tried. Later ones might be for the same rows, and must not overtake them.
+    /// Whether some updates are held without having been tried. Later ones might be for the same rows, and
+    /// must not overtake them.
     holds_all: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Rows of a load whose map gains a column meanwhile. As in a batch over HTTP, that column is null, like in the rows stored before.
+//! Rows of a load whose map gains a column meanwhile. As in a batch over HTTP, that column is null, like in
+//! the rows stored before.
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ pub(super) struct Repacker {
 }
 
 impl Repacker {
-    /// With an idempotency key it repacks nothing, because a row must stay the same request. Nor does it for a stream,
-    /// which might go on erasing the column indefinitely.
+    /// With an idempotency key it repacks nothing, because a row must stay the same request. Nor does it for
+    /// a stream, which might go on erasing the column indefinitely.
     pub(super) fn new(map: &Map, input: LoadInput) -> Self {
         let opened = map.description().schema.as_ref().map(|schema| schema.id());
         Repacker {
@@ -29,7 +30,8 @@ impl Repacker {
         }
     }
 
-    /// Adopts the map's present schema. False if that is no newer, or a model or a rule would read a null in a new column.
+    /// Adopts the map's present schema. False if that is no newer, or a model or a rule would read a null in
+    /// a new column.
     pub(super) async fn follow(&mut self, map: &Map) -> bool {
         let Some(opened) = self.opened else { return false };
         let Ok(present) = map.refresh().await else { return false };

@@ -18,12 +18,13 @@ use crate::{
     },
 };
 
-/// Limits the rows in flight of batches with turns to half of a session's request numbers. Otherwise the rows for one node could
-/// take all numbers, and wait there for rows that cannot be sent.
+/// Limits the rows in flight of batches with turns to half of a session's request numbers. Otherwise the rows
+/// for one node could take all numbers, and wait there for rows that cannot be sent.
 #[derive(Debug)]
 pub(crate) struct OrderedRows {
     permits: Semaphore,
-    /// The maximum number of rows in one such batch. Longer ones are hardly faster, and their reads queue up beyond their deadline.
+    /// The maximum number of rows in one such batch. Longer ones are hardly faster, and their reads queue up
+    /// beyond their deadline.
     pub(super) per_batch: usize,
     timeout: Duration,
 }
@@ -38,7 +39,8 @@ impl OrderedRows {
         }
     }
 
-    /// Waits until a batch with these turns may be sent. The wait has a timeout, so that calls do not queue up in an outage.
+    /// Waits until a batch with these turns may be sent. The wait has a timeout, so that calls do not queue
+    /// up in an outage.
     pub(super) async fn admit(&self, turns: &[Vec<Turn>]) -> Option<SemaphorePermit<'_>> {
         if turns.iter().all(Vec::is_empty) {
             return None;
@@ -48,7 +50,8 @@ impl OrderedRows {
 }
 
 impl Map {
-    /// The turns of each packed row of a batch. A row whose entities cannot be found gets none: its put reports the error.
+    /// The turns of each packed row of a batch. A row whose entities cannot be found gets none: its put
+    /// reports the error.
     pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
         let map = self.description();
         let windows: Vec<_> = match map.window_columns.iter().all(|entity| entity.column.is_some()) {

@@ -1,8 +1,9 @@
 //! The frames of a session, their operations and replies left packed.
 //!
-//! They are the messages `ClientFrame` and `ServerFrame` of `proto/`, byte for byte. A frame carries hundreds of
-//! operations, and decoding each into a struct, with reference counts for its key and value, costs more than executing most
-//! of them. So a frame keeps its repeated field encoded: the sender appends elements, and the receiver iterates over them.
+//! They are the messages `ClientFrame` and `ServerFrame` of `proto/`, byte for byte. A frame carries hundreds
+//! of operations, and decoding each into a struct, with reference counts for its key and value, costs more
+//! than executing most of them. So a frame keeps its repeated field encoded: the sender appends elements, and
+//! the receiver iterates over them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
@@ -119,7 +120,8 @@ impl Message for ServerFrame {
     }
 }
 
-/// The encoded elements of the repeated field `FIELD`, which is below 16: each is the field's key, a length and the message.
+/// The encoded elements of the repeated field `FIELD`, which is below 16: each is the field's key, a length
+/// and the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packed<const FIELD: u32>(BytesMut);
 
@@ -153,8 +155,8 @@ impl<const FIELD: u32> Packed<FIELD> {
         element.put_slice(rest);
     }
 
-    /// Appends an element for the caller to fill in. Numbers are encoded byte by byte: that is a store into a slice, but
-    /// two function calls for a `BytesMut`.
+    /// Appends an element for the caller to fill in. Numbers are encoded byte by byte: that is a store into a
+    /// slice, but two function calls for a `BytesMut`.
     fn push_zeros(&mut self, len: usize) -> &mut [u8] {
         let start = self.0.len();
         self.0.resize(start + encoding::key_len(FIELD) + prost::length_delimiter_len(len) + len, 0);

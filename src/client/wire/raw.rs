@@ -1,7 +1,8 @@
 //! A gRPC codec for messages that are already encoded.
 //!
-//! tonic's machinery is generic over the codec, so a typed codec compiles a copy of it for each method. Methods that are not on
-//! a hot path share one copy through this codec, at the cost of copying each outgoing message once more.
+//! tonic's machinery is generic over the codec, so a typed codec compiles a copy of it for each method.
+//! Methods that are not on a hot path share one copy through this codec, at the cost of copying each outgoing
+//! message once more.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;

@@ -39,7 +39,8 @@ impl Archive {
         Ok(Archive { store: Store::open(options, connection)?, root, directory, hint: None })
     }
 
-    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. None for a path.
+    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. None for
+    /// a path.
     ///
     /// # Errors
     /// `invalid` if the URL has another scheme or no prefix, or this build lacks the feature `s3`.
@@ -99,7 +100,8 @@ impl Archive {
         Ok(None)
     }
 
-    /// Removes all its files. It stops being complete first, so an interruption leaves no backup that seems so.
+    /// Removes all its files. It stops being complete first, so an interruption leaves no backup that seems
+    /// so.
     pub(super) async fn delete(&self) -> Result<()> {
         let mut names = self.names().await?;
         names.sort_by_key(|name| name != Self::CHECKSUMS);

@@ -1,4 +1,5 @@
-//! Scheduled backups (protocol rule 103): the node that the catalog chooses takes each when it is due, and then deletes old ones.
+//! Scheduled backups (protocol rule 103): the node that the catalog chooses takes each when it is due, and
+//! then deletes old ones.
 //!
 //! It keeps no state. After a failover, the next node finds in the catalog that a backup is still due.
 
@@ -148,7 +149,8 @@ impl Task {
     }
 }
 
-/// Deletes the incomplete backups before `newest`, and the complete ones beyond `keep`, which counts `newest`.
+/// Deletes the incomplete backups before `newest`, and the complete ones beyond `keep`, which counts
+/// `newest`.
 async fn delete_surplus(all: &Archive, newest: &str, keep: u32) -> Result<()> {
     let mut kept = 1;
     for name in backup_names::earlier(all.names().await?, newest) {

@@ -42,7 +42,8 @@ impl DeadLetters {
         }
     }
 
-    /// Returns once the letters are committed. They are taken all or none, or a retry might never get past them.
+    /// Returns once the letters are committed. They are taken all or none, or a retry might never get past
+    /// them.
     ///
     /// # Errors
     /// Fatal if the map is full.
@@ -72,7 +73,8 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// The failure of the connector, if the map is full. A retry doubles the limits, because a sink has to run for it.
+    /// The failure of the connector, if the map is full. A retry doubles the limits, because a sink has to
+    /// run for it.
     pub(crate) async fn refusal(&self) -> Result<Option<Error>> {
         if !self.allowance.lock().is_spent() {
             return Ok(None);
@@ -137,8 +139,8 @@ struct Allowance {
 }
 
 impl Allowance {
-    /// A share of the free space of a map with so many rows and bytes. Each node may run a task of the connector, so together
-    /// they are allowed an eighth of it.
+    /// A share of the free space of a map with so many rows and bytes. Each node may run a task of the
+    /// connector, so together they are allowed an eighth of it.
     fn new(rows: u64, bytes: u64, nodes: u64) -> Self {
         let share = |limit: u64, used: u64| limit.saturating_sub(used) / (8 * nodes);
         Allowance { rows: share(DeadLetter::MAX_ROWS, rows), bytes: share(DeadLetter::MAX_BYTES, bytes) }

@@ -9,7 +9,8 @@ use embergrid_base::{row::SortKey, types::Key};
 pub(super) struct Due {
     pub(super) id: Key,
     pub(super) bytes: usize,
-    /// Whether the map shows a later letter of its row already, as after a restart that has read both records again.
+    /// Whether the map shows a later letter of its row already, as after a restart that has read both records
+    /// again.
     pub(super) is_superseded: bool,
 }
 
@@ -25,7 +26,8 @@ pub(crate) struct RowEffect {
     pub(crate) is_present: bool,
 }
 
-/// Sorts letters, given in the order of their places, by event time. None overtakes an earlier letter of its row.
+/// Sorts letters, given in the order of their places, by event time. None overtakes an earlier letter of its
+/// row.
 pub(super) fn arrange(mut letters: Vec<(Due, Vec<RowEffect>)>) -> VecDeque<Due> {
     let mut present = BTreeSet::new();
     for (due, effects) in letters.iter_mut().rev() {

@@ -1,7 +1,8 @@
-//! Sends the dead letters of a connector again, page by page. Those of a source are all decoded first, to find their [`order`].
+//! Sends the dead letters of a connector again, page by page. Those of a source are all decoded first, to
+//! find their [`order`].
 //!
-//! A letter is removed only after its delivery is committed, so a retry may be killed or repeated at any moment. The delivery
-//! itself is in [`source::retry`] and [`sink::retry`].
+//! A letter is removed only after its delivery is committed, so a retry may be killed or repeated at any
+//! moment. The delivery itself is in [`source::retry`] and [`sink::retry`].
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -35,7 +36,8 @@ use embergrid_node::runtime::Grid;
 
 /// A call begins no further page after so many microseconds.
 const CALL_US: u64 = 10_000_000;
-/// Pages start small, since a model or a target may be slow. They grow while each takes less than so many microseconds.
+/// Pages start small, since a model or a target may be slow. They grow while each takes less than so many
+/// microseconds.
 const QUICK_PAGE_US: u64 = 2_000_000;
 const FIRST_PAGE_LETTERS: usize = 32;
 const MAX_PAGE_LETTERS: usize = 2048;
@@ -101,8 +103,8 @@ enum Route<'a> {
     Sink { force: bool },
 }
 
-/// Runs one call of a retry. A connector that has failed because its map of letters is full is resumed: a sink first, and a source
-/// last, so that no new record overtakes the letters.
+/// Runs one call of a retry. A connector that has failed because its map of letters is full is resumed: a
+/// sink first, and a source last, so that no new record overtakes the letters.
 pub(crate) async fn run(
     grid: Grid,
     shared: Arc<Shared>,

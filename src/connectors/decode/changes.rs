@@ -1,4 +1,5 @@
-//! The writes of a record, which is a row, a row in Kafka Connect's wrapper, or a change from Debezium or from a sink.
+//! The writes of a record, which is a row, a row in Kafka Connect's wrapper, or a change from Debezium or
+//! from a sink.
 
 use std::sync::LazyLock;
 
@@ -61,8 +62,8 @@ impl Decoder {
         writes.unwrap_or_else(|error| self.mapping.undecodable(metadata, error))
     }
 
-    /// Whether a record deletes a row only for a new primary key that leaves its key in the map. It must be skipped, since
-    /// the insert may be in another partition of the topic, and come first.
+    /// Whether a record deletes a row only for a new primary key that leaves its key in the map. It must be
+    /// skipped, since the insert may be in another partition of the topic, and come first.
     #[cfg(feature = "kafka")]
     pub(crate) fn is_void_delete(&self, metadata: &Metadata<'_>) -> bool {
         let header = self.debezium.as_ref().and_then(|_| metadata.header(&NEW_KEY));
@@ -87,7 +88,8 @@ impl Decoder {
         Ok(Writes::of_write(Ok(write)))
     }
 
-    /// Puts Connect's payload back under its name, if the source reads `payload.FIELD` as it stands in the record.
+    /// Puts Connect's payload back under its name, if the source reads `payload.FIELD` as it stands in the
+    /// record.
     fn as_addressed<'a>(&self, payload: Datum<'a>) -> Datum<'a> {
         let is_named = self.mapping.inputs().iter().any(|input| input.name.starts_with("payload."));
         match is_named && payload.member("payload").is_none() {

@@ -34,7 +34,8 @@ pub(super) struct Cells<'a> {
 }
 
 impl CsvReader {
-    /// For records whose cells have these names. Fails if a required field is not among them, nor in the `path` of their file.
+    /// For records whose cells have these names. Fails if a required field is not among them, nor in the
+    /// `path` of their file.
     pub(super) fn new(
         mapping: &Mapping,
         path: Option<&str>,

@@ -28,7 +28,8 @@ impl Headers {
         self.0.extend_from_slice(part.unwrap_or_default());
     }
 
-    /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner `None` is a null.
+    /// The value of the last header of a name, which is the one that counts in Kafka's clients. The inner
+    /// `None` is a null.
     pub(crate) fn last(&self, name: &str) -> Option<Option<&[u8]>> {
         self.iter().filter(|(other, _)| *other == name.as_bytes()).last().map(|(_, value)| value)
     }

@@ -1,6 +1,7 @@
 //! JSON records: one pass over the text keeps the members that the mapping reads, and skips the others.
 //!
-//! The rarer values take a second pass each: elements of arrays, JSON within strings, and values that are wanted as written.
+//! The rarer values take a second pass each: elements of arrays, JSON within strings, and values that are
+//! wanted as written.
 
 use std::{cell::Cell, collections::HashMap, fmt};
 
@@ -59,7 +60,8 @@ struct Leaf {
 
 /// The values of one record.
 struct Members<'a> {
-    /// For each input the member of exactly its name, then Debezium's `__deleted`, and then the nested members.
+    /// For each input the member of exactly its name, then Debezium's `__deleted`, and then the nested
+    /// members.
     slots: Vec<Option<Field<'a>>>,
     wide: WideIntegers<'a>,
     uses: &'a [Use],
@@ -154,7 +156,8 @@ impl Node {
         &mut self.children[at]
     }
 
-    /// The index of a child. Most writers keep the order of the columns, so trying `expected` first saves the hash.
+    /// The index of a child. Most writers keep the order of the columns, so trying `expected` first saves the
+    /// hash.
     #[inline]
     fn find(&self, name: &str, expected: usize) -> Option<usize> {
         let is_expected = self.children.get(expected).is_some_and(|child| child.name == name);

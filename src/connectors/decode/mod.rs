@@ -1,15 +1,21 @@
-//! From a record to its row. Values convert as in `map load`, and also between types wherever nothing is lost.
+//! From a record to its row. Values convert as in `map load`, and also between types wherever nothing is
+//! lost.
 //!
-//! The source's `where` comes first. Then the key and each column read the field of their own name, unless `columns` gives them
-//! an [expression](embergrid_core::expr::RecordExpr). A key without a name is called `key` there. Other
-//! fields are ignored, and so are those of generated columns, so a source can read the output of a sink.
+//! The source's `where` comes first. Then the key and each column read the field of their own name, unless
+//! `columns` gives them an [expression](embergrid_core::expr::RecordExpr). A key without a name is called
+//! `key` there. Other fields are ignored, and so are those of generated columns, so a source can read the
+//! output of a sink.
 //!
-//! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an explicit null.
+//! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an
+//!   explicit null.
 //! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
-//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where` reads their fields.
-//! - A key is a string or an integer, and never empty. `@key` is decoded, unless its key or column is of type `bytes`.
-//! - A **tombstone** is a delete of the row of `@key`. If the row's key is a field and `@key` is a JSON object, that object gives
-//!   the key and the affinity; a binary `@key` is refused then, unless keys are of type `bytes`.
+//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where`
+//!   reads their fields.
+//! - A key is a string or an integer, and never empty. `@key` is decoded, unless its key or column is of type
+//!   `bytes`.
+//! - A **tombstone** is a delete of the row of `@key`. If the row's key is a field and `@key` is a JSON
+//!   object, that object gives the key and the affinity; a binary `@key` is refused then, unless keys are of
+//!   type `bytes`.
 //!
 //! | encoding | record |
 //! |---|---|
@@ -18,8 +24,8 @@
 //! | `text` | A line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV. |
 //! | `protobuf` | A message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. An unset field has its default if it declares one, or has no presence. |
 //!
-//! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty repeated field
-//! are null in a put, and leave their column alone in an update.
+//! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty
+//! repeated field are null in a put, and leave their column alone in an update.
 //!
 //! The error for a record may quote its values, so it belongs only in the record's dead letter.
 
@@ -61,7 +67,8 @@ pub(crate) use embergrid_core::{
     },
 };
 
-/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as trees.
+/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as
+/// trees.
 pub(crate) struct Decoder {
     mapping: Mapping,
     reader: Reader,
@@ -82,7 +89,8 @@ enum Reader {
 }
 
 impl Decoder {
-    /// Fails if the source's `columns`, `pattern` or `descriptor` cannot work. For `protobuf` it reads a file.
+    /// Fails if the source's `columns`, `pattern` or `descriptor` cannot work. For `protobuf` it reads a
+    /// file.
     pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
         let spec = &source.entry.spec;
         let needs_columns = spec.envelope.is_some() || spec.encoding == Some(Encoding::Avro);
@@ -107,7 +115,8 @@ impl Decoder {
         matches!(self.reader, Reader::CsvFile(_))
     }
 
-    /// Takes the header of a file, for the records that follow. Fails if a required field is neither in it nor in the path.
+    /// Takes the header of a file, for the records that follow. Fails if a required field is neither in it
+    /// nor in the path.
     pub(crate) fn read_header(&mut self, path: &str, record: &[u8]) -> Result<()> {
         if let Reader::CsvFile(reader) = &mut self.reader {
             *reader = None;
@@ -116,7 +125,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Decodes one row, without its line break; none if `where` drops it. A record of `csv` may have line breaks within quotes.
+    /// Decodes one row, without its line break; none if `where` drops it. A record of `csv` may have line
+    /// breaks within quotes.
     fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Option<Decoded>> {
         check_size(record)?;
         let write = |fields: &dyn Fields| self.mapping.write_record(metadata, fields, record);
@@ -140,7 +150,8 @@ impl Decoder {
         }
     }
 
-    /// Fails if Protobuf's message indexes, which came apart from their record, are not those of the source's `message`.
+    /// Fails if Protobuf's message indexes, which came apart from their record, are not those of the source's
+    /// `message`.
     #[cfg(any(test, feature = "kafka"))]
     pub(crate) fn check_message_indexes(&self, indexes: &[u8]) -> Result<()> {
         match &self.reader {

@@ -1,4 +1,5 @@
-//! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own `probe.rs`.
+//! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own
+//! `probe.rs`.
 
 use super::{Decoder, Metadata, ProtobufReader, Reader};
 use crate::{definition::SourceDefinition, source::Decoded};

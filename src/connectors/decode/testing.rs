@@ -16,8 +16,8 @@ use embergrid_core::{
 };
 
 impl SourceDefinition {
-    /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither `map` nor
-    /// `connection`, and the catalog does not check it. Panics if either is invalid.
+    /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither
+    /// `map` nor `connection`, and the catalog does not check it. Panics if either is invalid.
     pub(crate) fn from_toml(map: &str, source: &str) -> Self {
         let mut catalog = Catalog::default();
         let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };

@@ -8,7 +8,8 @@ use embergrid_base::{
     types::{Error, Result},
 };
 
-/// The longest line. A search takes time proportional to the line's length times the pattern's size, at worst.
+/// The longest line. A search takes time proportional to the line's length times the pattern's size, at
+/// worst.
 const MAX_LINE_BYTES: usize = 64 << 10;
 /// The most memory for a compiled pattern, and again for its lazy DFA.
 const MAX_PATTERN_BYTES: usize = 1 << 20;

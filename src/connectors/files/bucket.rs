@@ -34,7 +34,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CHECK_KEY: &str = "check `access_key_id` and the secret that `secret_access_key` names";
 const CHECK_REGION: &str = "set `region` to that of the bucket";
-/// Causes and remedies, by a part of the client's error. The reply itself is not shown: it may quote a signed request.
+/// Causes and remedies, by a part of the client's error. The reply itself is not shown: it may quote a signed
+/// request.
 const DIAGNOSES: [(&str, &str, &str); 11] = [
     ("NoSuchBucket", "the bucket does not exist", "create it, or correct `bucket`"),
     ("InvalidAccessKeyId", "the access key is unknown", CHECK_KEY),
@@ -257,8 +258,8 @@ impl Bucket {
         let path = format!("{}/.embergrid-{:016x}.tmp", directory.trim_end_matches('/'), fastrand::u64(..));
         self.create(&path, Bytes::new()).await?;
         let is_replaced = self.create(&path, Bytes::new()).await;
-        // MinIO resets the connection after a failed precondition, which the client does not retry. A sink needs no permission
-        // to delete.
+        // MinIO resets the connection after a failed precondition, which the client does not retry. A sink
+        // needs no permission to delete.
         let key = key(&path)?;
         if self.client.delete(&key).await.is_err()
             && let Err(error) = self.client.delete(&key).await

@@ -16,7 +16,8 @@ use embergrid_base::types::Result;
 const CHECKED_FILES: usize = 8;
 const CHECKED_STEPS: usize = 32;
 
-/// Refuses a table, and a source that can read none of its first files. It warns of a bad file, or if there is none yet.
+/// Refuses a table, and a source that can read none of its first files. It warns of a bad file, or if there
+/// is none yet.
 pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
     let mut input = Input::new(source)?;
     let listing = input.list(BTreeSet::new(), 0).await?;

@@ -1,7 +1,7 @@
 //! Confines file access to `connectors.roots`, and to the directories of one connection.
 //!
-//! A path is resolved and checked, and then opened component by component without following links. So the check holds for the
-//! opened file, even if a link is swapped in meanwhile.
+//! A path is resolved and checked, and then opened component by component without following links. So the
+//! check holds for the opened file, even if a link is swapped in meanwhile.
 
 use std::{
     fs::File,
@@ -113,7 +113,8 @@ impl Confinement {
                  and a sink follows none",
             ));
         }
-        // The catalog keeps other connections away from the directory of a schedule, but it sees no links or mounts.
+        // The catalog keeps other connections away from the directory of a schedule, but it sees no links or
+        // mounts.
         if !self.allows_backups && existing.iter().filter_map(|name| name.to_str()).any(backup_names::is_name)
         {
             return Err(Error::invalid(format!(
@@ -127,7 +128,8 @@ impl Confinement {
         resolved.map_err(|error| failed("open", path, error))
     }
 
-    /// The target of a link, relative to the directory of the connection. The error does not tell whether a target exists.
+    /// The target of a link, relative to the directory of the connection. The error does not tell whether a
+    /// target exists.
     pub(super) fn target(&self, link: &Path) -> Result<String> {
         let relative = |resolved: PathBuf| {
             Some(resolved.strip_prefix(&self.scope.as_ref()?.resolved).ok()?.to_str()?.to_owned())

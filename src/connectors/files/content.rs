@@ -60,7 +60,8 @@ pub(super) struct Access {
 pub(super) struct LogBytes {
     /// The log's descriptor, if it is held open.
     pub(super) handle: Option<Arc<OpenFile>>,
-    /// The number of leading zero bytes. After `copytruncate`, a writer without `O_APPEND` goes on at its old offset.
+    /// The number of leading zero bytes. After `copytruncate`, a writer without `O_APPEND` goes on at its old
+    /// offset.
     pub(super) hole: u64,
     /// The hash of the first bytes after them.
     pub(super) guard: u64,
@@ -93,7 +94,8 @@ impl Stored {
             Body::Log(log) => {
                 let handle = self.handle(log)?;
                 let bytes = handle.read(log.hole + position..log.hole + position + length)?;
-                // The guard is read last, so that the bytes cannot be those of a file that was truncated and written again.
+                // The guard is read last, so that the bytes cannot be those of a file that was truncated and
+                // written again.
                 (bytes.into(), guard(&handle, log.hole, file.size)? == log.guard)
             }
         };
@@ -148,7 +150,8 @@ enum Stream {
 
 /// A forward reader of a file's content.
 ///
-/// The content's calls fail with `conflict` or `not_found` if the file is no longer as listed, and with `invalid` if it is damaged.
+/// The content's calls fail with `conflict` or `not_found` if the file is no longer as listed, and with
+/// `invalid` if it is damaged.
 pub(super) struct Content {
     stream: Stream,
     pub(super) is_zstd: bool,
@@ -226,8 +229,8 @@ impl Content {
         Ok(bytes)
     }
 
-    /// Recompresses the rest into a temporary file with gzip, whose decoder has a window of only 32 KiB. Drop the reader
-    /// after an error.
+    /// Recompresses the rest into a temporary file with gzip, whose decoder has a window of only 32 KiB. Drop
+    /// the reader after an error.
     pub(super) fn spill(&mut self, scratch: &Scratch) -> Result<()> {
         let start = self.position;
         let capacity = scratch.capacity().map_err(Scratch::failed)?;

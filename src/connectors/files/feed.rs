@@ -20,8 +20,8 @@ use embergrid_base::{
 };
 use embergrid_core::ingest::Tail;
 
-/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more readers, each is
-/// [released](Reader::release) after its turn, so only this many keep pages or zstd windows.
+/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more
+/// readers, each is [released](Reader::release) after its turn, so only this many keep pages or zstd windows.
 const FEW_FILES: usize = 16;
 /// So many readers are a burden if each has a temporary file.
 const MANY_READERS: usize = 256;
@@ -120,8 +120,8 @@ impl Feed {
         }
     }
 
-    /// While files wait for a split, a merge stops at their first event until a split closes. Returns false if it has to go on,
-    /// since none will.
+    /// While files wait for a split, a merge stops at their first event until a split closes. Returns false
+    /// if it has to go on, since none will.
     pub(super) fn hold_back(&mut self, registry: &Registry, first_waiting: Option<SortKey>) -> bool {
         let Some(merge) = &mut self.merge else { return true };
         merge.set_horizon(first_waiting);
@@ -318,8 +318,9 @@ fn by_log(cursors: &BTreeMap<SplitId, Cursor>, round: &Round<'_>) -> Vec<Vec<Spl
     logs.map(|log| log.iter().map(|(_, id)| *id).collect()).collect()
 }
 
-/// Lets the rotations of a log enter the merge one after another, so that a row's last version wins. A file does not wait for
-/// writes that were seen after its own: a process that never reopens the log would starve it.
+/// Lets the rotations of a log enter the merge one after another, so that a row's last version wins. A file
+/// does not wait for writes that were seen after its own: a process that never reopens the log would starve
+/// it.
 fn set_tails(
     log: &[SplitId],
     cursors: &mut BTreeMap<SplitId, Cursor>,

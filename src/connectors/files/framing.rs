@@ -30,7 +30,8 @@ impl Layout {
 
 /// The length and the CRC-32 of a file's content so far, which are the two parts of an offset.
 ///
-/// So each watermark commits a checksum of all that precedes it, and any task can tell whether a file still has that content.
+/// So each watermark commits a checksum of all that precedes it, and any task can tell whether a file still
+/// has that content.
 pub(super) struct Checksum {
     length: u64,
     crc: crc32fast::Hasher,

@@ -82,7 +82,8 @@ impl Input {
         if self.is_on_disk() { 200_000 } else { 2_000_000 }
     }
 
-    /// Lists the files. The logs whose ids are in `unread` stay open even if they are deleted. A table is a fatal fault.
+    /// Lists the files. The logs whose ids are in `unread` stay open even if they are deleted. A table is a
+    /// fatal fault.
     pub(super) async fn list(&mut self, unread: BTreeSet<u64>, now_us: u64) -> Fallible<Listing> {
         let listing = match self.logs.clone() {
             Some(logs) => blocking(move || logs.lock().list(&unread, now_us)).await?,
@@ -165,7 +166,8 @@ impl Input {
         }
     }
 
-    /// For `start = "latest"`: the offset of a log's last whole line, or zero for a lake file. None if it is unfinished.
+    /// For `start = "latest"`: the offset of a log's last whole line, or zero for a lake file. None if it is
+    /// unfinished.
     pub(super) async fn last_offset(&self, file: &Arc<File>) -> Result<Option<Offset>> {
         if file.is_lake() {
             return Ok((!self.is_unfinished(file).await?).then_some(Offset::ZERO));

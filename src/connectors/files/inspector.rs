@@ -16,7 +16,8 @@ use super::{
 };
 use embergrid_base::types::{Class, Error, Offset};
 
-/// Backoff for a bad file that has not changed: its cause may be a permission. A new version is tried at once.
+/// Backoff for a bad file that has not changed: its cause may be a permission. A new version is tried at
+/// once.
 const FIRST_RETRY_US: u64 = 1_000_000;
 const MAX_RETRY_US: u64 = 600_000_000;
 const BUFFER_BYTES: u64 = 2 << 20;

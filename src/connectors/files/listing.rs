@@ -44,7 +44,8 @@ impl Listing {
         !self.has_match || self.is_partial
     }
 
-    /// The path of the matching log that a file is, or by its name may be a rotation of; and the [infix](infixes), if it has one.
+    /// The path of the matching log that a file is, or by its name may be a rotation of; and the
+    /// [infix](infixes), if it has one.
     pub(super) fn log_of<'a>(&'a self, file: &'a File) -> Option<(&'a str, Option<&'a str>)> {
         let matching = |path: &str| self.paths.get(&tag(path)).map(|(path, _)| path.as_str());
         let own = matching(&file.path);
@@ -55,7 +56,8 @@ impl Listing {
             .or_else(|| Some((matching(stem(&file.path)).or(own)?, None)))
     }
 
-    /// The place of a log file in the reading order. The numbers in infixes rise or fall with age, so the last write decides.
+    /// The place of a log file in the reading order. The numbers in infixes rise or fall with age, so the
+    /// last write decides.
     pub(super) fn rank<'a>(&'a self, file: &'a File) -> impl Ord + use<'a> {
         match self.log_of(file) {
             Some((log, Some(infix))) => ((log, false, Reverse(0), ""), Some((file.modified, infix))),
@@ -149,7 +151,8 @@ pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
     xxh3_64(bytes.as_ref()) as u32
 }
 
-/// The reading order of log files: by name, but `a.log.2.gz`, `a.log.1` and `a.log-20270131` come before `a.log`.
+/// The reading order of log files: by name, but `a.log.2.gz`, `a.log.1` and `a.log-20270131` come before
+/// `a.log`.
 fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
     let path = uncompressed(path);
     let stem = path.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'));
@@ -165,8 +168,8 @@ fn uncompressed(path: &str) -> &str {
     path.strip_suffix(".gz").or_else(|| path.strip_suffix(".zst")).unwrap_or(path)
 }
 
-/// Splits `a-2027-01-31.1.log.gz`, as log4j, logback and lumberjack name a rotation, into `a.log` and the infix. There are several
-/// ways if the name of the log ends with a number.
+/// Splits `a-2027-01-31.1.log.gz`, as log4j, logback and lumberjack name a rotation, into `a.log` and the
+/// infix. There are several ways if the name of the log ends with a number.
 fn infixes(path: &str) -> impl Iterator<Item = (String, &str)> {
     let (name, extension) = uncompressed(path).rsplit_once('.').unwrap_or_default();
     let least = name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_T".contains(c)).len();

@@ -25,7 +25,8 @@ use embergrid_core::catalog::Pattern;
 const MAX_HELD: usize = 512;
 /// The most bytes in the fingerprint of a file.
 const HEAD_BYTES: u64 = 64 << 10;
-/// A rotated or deleted file is complete after so long without a write. Until then, its writer may not have reopened the log.
+/// A rotated or deleted file is complete after so long without a write. Until then, its writer may not have
+/// reopened the log.
 const QUIET_US: u64 = 5_000_000;
 /// A file that was moved out of the listed directories is followed until it has had no write for so long.
 const MOVED_US: u64 = 300_000_000;
@@ -74,8 +75,8 @@ impl Logs {
         Logs { access, directory, pattern, layout, logs: BTreeMap::new(), listed_us: 0 }
     }
 
-    /// Lists the files that match and all beside them, since a rotation may give a file any name. Held files are listed
-    /// even without a path, at least while their ids are in `unread`.
+    /// Lists the files that match and all beside them, since a rotation may give a file any name. Held files
+    /// are listed even without a path, at least while their ids are in `unread`.
     pub(super) fn list(&mut self, unread: &BTreeSet<u64>, now_us: u64) -> Result<Listing> {
         let mut listing = Listing::default();
         let mut logs = self.find(&mut listing, now_us)?;
@@ -275,7 +276,8 @@ fn inode(metadata: &Metadata) -> u32 {
     tag(metadata.ino().to_le_bytes())
 }
 
-/// The hash of a path's hive partitions. They are fields of its records, so equal files in two partitions are no copies.
+/// The hash of a path's hive partitions. They are fields of its records, so equal files in two partitions are
+/// no copies.
 fn partition_hash(path: &str) -> u64 {
     xxh3_64(path.rsplit('/').skip(1).filter(|name| name.contains('=')).collect::<String>().as_bytes())
 }

@@ -1,7 +1,7 @@
 //! Sources that read files from a directory or an S3 bucket, exactly once while the files are kept.
 //!
-//! The reference of connectors specifies the behaviour. A *log* is text on disk, which grows and is rotated. A *lake file* is
-//! Parquet, or an object in a bucket. Each file is a split, and the `task` works in rounds:
+//! The reference of connectors specifies the behaviour. A *log* is text on disk, which grows and is rotated.
+//! A *lake file* is Parquet, or an object in a bucket. Each file is a split, and the `task` works in rounds:
 //!
 //! 1. `input` makes a `listing`; `logs` holds their descriptors.
 //! 2. `plan` matches it with the `registry` of known files, by checksums from the `inspector`.

@@ -1,7 +1,7 @@
 //! Pagination of a bucket's listing around invalid keys. No I/O.
 //!
-//! S3 allows keys that the client rejects, and one of them fails its whole page. The page size then shrinks until that key is
-//! alone, so that no other is skipped with it.
+//! S3 allows keys that the client rejects, and one of them fails its whole page. The page size then shrinks
+//! until that key is alone, so that no other is skipped with it.
 
 use object_store::{
     Error,
@@ -41,8 +41,8 @@ impl Pager {
         Pager { token: Some(token), max_keys: MAX_KEYS.min(2 * self.max_keys), ..self }
     }
 
-    /// Handles a failed page. Returns the key, or the directory with its `/`, that it skips. Gives the error back if it has
-    /// another cause, or if the store has ignored the last offset.
+    /// Handles a failed page. Returns the key, or the directory with its `/`, that it skips. Gives the error
+    /// back if it has another cause, or if the store has ignored the last offset.
     pub(super) fn recover(&mut self, error: Error) -> Result<Option<String>, Error> {
         let Some(name) = invalid_name(&error) else { return Err(error) };
         if self.max_keys > 1 {

@@ -23,7 +23,8 @@ use embergrid_base::types::{Offset, Result};
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;
-/// Added to the checksum at the start of a record, it gives the offset of the first of the record's two writes.
+/// Added to the checksum at the start of a record, it gives the offset of the first of the record's two
+/// writes.
 const WITHIN: u64 = 1 << 32;
 
 /// The last boundary of records at or before a watermark.

@@ -1,4 +1,5 @@
-//! The registry of a file source: the files that it knows, and the changes that keep the catalog up to date. No I/O.
+//! The registry of a file source: the files that it knows, and the changes that keep the catalog up to date.
+//! No I/O.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,7 +31,8 @@ pub(super) struct Entry {
     pub(super) file: Option<Arc<File>>,
     /// The time of the first listing without one.
     pub(super) missing_us: Option<u64>,
-    /// Whether another file has had its path since it went. If its content returns there, that is a new version.
+    /// Whether another file has had its path since it went. If its content returns there, that is a new
+    /// version.
     pub(super) is_superseded: bool,
     /// Whether an earlier task knew this log, and the present one has neither found it nor reported its loss.
     pub(super) is_unaccounted: bool,
@@ -48,7 +50,8 @@ pub(super) struct OpenSplit {
     pub(super) furthest: Offset,
     /// The mark of an earlier task that read the file to its end and then saw it go.
     pub(super) farewell: Option<Mark>,
-    /// Whether the split's watermarks lie beyond what any file has. It closes without waiting for their release.
+    /// Whether the split's watermarks lie beyond what any file has. It closes without waiting for their
+    /// release.
     pub(super) is_cut: bool,
     /// Whether all records that were read are committed.
     pub(super) is_committed: bool,
@@ -137,12 +140,14 @@ impl Registry {
     pub(super) fn split(&self, key: u64) -> Option<Split> {
         let entry = self.entries.get(&key)?;
         let file = entry.unread()?;
-        // A task that repeats the proposal of its predecessor must give the same identity, even if the log has grown.
+        // A task that repeats the proposal of its predecessor must give the same identity, even if the log
+        // has grown.
         let mark = Mark { version: if file.is_lake() { file.version } else { 0 }, ..entry.mark };
         Some(Split { name: file.name.clone(), identity: format!("{key}:{}", mark.encode()), start: mark.end })
     }
 
-    /// Tracks an open split by its least and greatest watermark. Returns its key; none if it is not that of a file.
+    /// Tracks an open split by its least and greatest watermark. Returns its key; none if it is not that of a
+    /// file.
     pub(super) fn track(
         &mut self,
         id: SplitId,

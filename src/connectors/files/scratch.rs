@@ -34,7 +34,8 @@ impl Scratch {
         SpooledTempFile::new_in(MEMORY_BYTES, &self.0)
     }
 
-    /// The error is transient, since space can be freed. It is not `unavailable`, by which a file source knows that its store is down.
+    /// The error is transient, since space can be freed. It is not `unavailable`, by which a file source
+    /// knows that its store is down.
     pub(crate) fn failed(error: io::Error) -> Error {
         Error::overloaded(format!("failed to use a temporary file: {error}"))
             .hint("the node's data directory, or else TMPDIR, must be writable and have free space")

@@ -12,7 +12,8 @@ use embergrid_api::resource::connection::ConnectionSpec;
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Pattern;
 
-/// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the client.
+/// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the
+/// client.
 #[derive(Clone)]
 pub(crate) struct Store(Backend);
 
@@ -101,7 +102,8 @@ impl Store {
         }
     }
 
-    /// Some bytes of a file. Fails with `conflict` if it has another version now, and with `not_found` if it is gone.
+    /// Some bytes of a file. Fails with `conflict` if it has another version now, and with `not_found` if it
+    /// is gone.
     pub(crate) async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
         let object = object.clone();
         match &self.0 {
@@ -113,7 +115,8 @@ impl Store {
         }
     }
 
-    /// Creates a file with its directories, atomically and durably. Returns false, without a change, if it exists.
+    /// Creates a file with its directories, atomically and durably. Returns false, without a change, if it
+    /// exists.
     pub(crate) async fn create(&self, path: &str, content: Bytes) -> Result<bool> {
         let path = path.to_owned();
         match &self.0 {

@@ -46,7 +46,8 @@ impl Table {
     }
 }
 
-/// The directories that contain these relative paths, at any depth: the empty one, and the others with their `/`.
+/// The directories that contain these relative paths, at any depth: the empty one, and the others with their
+/// `/`.
 pub(super) fn directories<'a>(paths: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..=at])).chain([""]).collect()
 }

@@ -176,15 +176,16 @@ impl<'a> FileTask<'a> {
         gone.map(|waiting| Finding::Vanished(waiting.file.name.clone())).collect()
     }
 
-    /// Detects that the merge may have swapped two versions of a row. It cannot prevent that: records have no version, and the
-    /// names of files that are written side by side do not tell which is newer.
+    /// Detects that the merge may have swapped two versions of a row. It cannot prevent that: records have no
+    /// version, and the names of files that are written side by side do not tell which is newer.
     fn reordered(&mut self) -> Option<Finding> {
         let merge = self.feed.merge.as_ref()?;
         let before = std::mem::replace(&mut self.overwrites, self.task.status.observed().overwrites);
         (merge.has_interleaved && self.overwrites > before).then_some(Finding::Reordered)
     }
 
-    /// Begins to merge if the source does, unless its first readable file is a sink's: those are one log of changes.
+    /// Begins to merge if the source does, unless its first readable file is a sink's: those are one log of
+    /// changes.
     async fn choose_order(&mut self) -> Result<()> {
         if self.is_order_chosen {
             return Ok(());

@@ -25,7 +25,8 @@ const KINDS: [WarningKind; 8] = [
     WarningKind::TooManyFiles,
 ];
 
-/// A condition that each round finds again, or an [event](Self::is_event). Its first field is the name of a file.
+/// A condition that each round finds again, or an [event](Self::is_event). Its first field is the name of a
+/// file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     NoMatch,

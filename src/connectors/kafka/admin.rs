@@ -1,4 +1,5 @@
-//! Requests for metadata and offsets. They have their own client, since a consumer's connections are busy with long polls.
+//! Requests for metadata and offsets. They have their own client, since a consumer's connections are busy
+//! with long polls.
 
 use std::{ffi::CStr, time::Duration};
 

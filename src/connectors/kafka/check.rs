@@ -101,7 +101,8 @@ pub(super) async fn sample(
     Ok(items)
 }
 
-/// Checks that the topic exists, and that the checkpoint topic exists or can be created. Returns a warning of compaction.
+/// Checks that the topic exists, and that the checkpoint topic exists or can be created. Returns a warning of
+/// compaction.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &KafkaConnection,

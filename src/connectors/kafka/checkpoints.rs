@@ -16,7 +16,8 @@ pub(super) const KEY: &[u8] = b"checkpoint";
 /// The number of offsets before the end that are searched first, and the factor by which the search widens.
 const WINDOW: u64 = 16;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The sink must not end such a transaction itself: it cannot tell which of its partitions have got their marker.
+/// The sink must not end such a transaction itself: it cannot tell which of its partitions have got their
+/// marker.
 const HANGING: &str = "if this lasts, a broker may have left a transaction hanging, there and in the sink's topic: \
     `kafka-transactions.sh find-hanging` shows it";
 
@@ -55,7 +56,8 @@ impl Checkpoints {
         })
     }
 
-    /// The last committed checkpoint. Call it after fencing, which completes the transactions of earlier tasks.
+    /// The last committed checkpoint. Call it after fencing, which completes the transactions of earlier
+    /// tasks.
     pub(super) async fn last(&self) -> Result<Option<Checkpoint>> {
         let admin = Admin::new(&self.endpoint, &self.topic, End::HighWatermark)?;
         let start = admin.offsets(1, Start::Earliest).await?[0];

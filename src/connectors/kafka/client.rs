@@ -51,8 +51,8 @@ impl Endpoint {
         self.config.get(name)
     }
 
-    /// Creates a client with further settings. Its thread calls `poll`, which waits for about [`POLL`], until the client is
-    /// dropped, and then `close`.
+    /// Creates a client with further settings. Its thread calls `poll`, which waits for about [`POLL`], until
+    /// the client is dropped, and then `close`.
     pub(super) fn client<C: FromClientConfigAndContext<Callbacks> + Send + Sync + 'static>(
         &self,
         settings: &[(&str, &str)],
@@ -109,7 +109,8 @@ impl<C: Send + Sync + 'static> Client<C> {
 /// The state that a client's callbacks report.
 #[derive(Default)]
 pub(super) struct Events {
-    /// The reason why connections fail. Only the error callback tells a wrong password from a wrong CA or port.
+    /// The reason why connections fail. Only the error callback tells a wrong password from a wrong CA or
+    /// port.
     cause: Mutex<Option<Failure>>,
     /// The number of delivery reports, successful or not.
     pub(super) reports: AtomicUsize,

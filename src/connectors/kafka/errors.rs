@@ -77,7 +77,8 @@ impl Failure {
     }
 }
 
-/// The error of a client that could not be created. librdkafka's own text would quote the value of a secret setting.
+/// The error of a client that could not be created. librdkafka's own text would quote the value of a secret
+/// setting.
 pub(super) fn bad_settings(error: KafkaError) -> Error {
     match error {
         KafkaError::ClientConfig(_, reason, name, _) if ALLOWED_OPTIONS.contains(&name.as_str()) => {

@@ -1,4 +1,5 @@
-//! The calls of librdkafka that the crate `rdkafka` does not wrap, or only for a client that cannot log in with OAUTHBEARER.
+//! The calls of librdkafka that the crate `rdkafka` does not wrap, or only for a client that cannot log in
+//! with OAUTHBEARER.
 
 #![allow(unsafe_code)]
 
@@ -81,7 +82,8 @@ fn request(
 ) -> Result<Owned<sys::rd_kafka_event_t>> {
     let native = client.client().native_ptr();
     let mut reason = [0; 128];
-    // SAFETY: the client is alive, each new object is paired with its destructor, and `reason` has the stated length.
+    // SAFETY: the client is alive, each new object is paired with its destructor, and `reason` has the stated
+    // length.
     unsafe {
         let queue =
             Owned::new(sys::rd_kafka_queue_new(native), sys::rd_kafka_queue_destroy).ok_or(Code::Fail)?;
@@ -106,7 +108,8 @@ fn request(
 /// Describes a topic; none if it does not exist.
 pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> Result<Option<Topic>> {
     let name = c_string(topic)?;
-    // SAFETY: librdkafka copies its arguments. The result and its parts belong to `event`, which outlives their use.
+    // SAFETY: librdkafka copies its arguments. The result and its parts belong to `event`, which outlives
+    // their use.
     unsafe {
         let names = sys::rd_kafka_TopicCollection_of_topic_names([name.as_ptr()].as_mut_ptr(), 1);
         let names = Owned::new(names, sys::rd_kafka_TopicCollection_destroy).ok_or(Code::Fail)?;
@@ -134,7 +137,8 @@ pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> R
     }
 }
 
-/// Creates a compacted topic of one partition, with the brokers' default replication factor, unless it exists.
+/// Creates a compacted topic of one partition, with the brokers' default replication factor, unless it
+/// exists.
 pub(super) fn create_compacted_topic(
     client: &BaseConsumer<Callbacks>,
     topic: &str,
@@ -203,7 +207,8 @@ pub(super) fn topic_setting(
     }
 }
 
-/// The consumer's next offset in one partition; none before it has polled anything. It does not block, unlike the crate's call.
+/// The consumer's next offset in one partition; none before it has polled anything. It does not block, unlike
+/// the crate's call.
 pub(super) fn position(client: &BaseConsumer<Callbacks>, topic: &str, partition: i32) -> Option<u64> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition(topic, partition);
@@ -235,7 +240,8 @@ pub(super) fn for_each_header(message: &BorrowedMessage<'_>, mut visit: impl FnM
     let mut name = ptr::null();
     let mut value = ptr::null();
     let mut len = 0;
-    // SAFETY: the headers, their names and their values belong to the message, and each is used only after its call has succeeded.
+    // SAFETY: the headers, their names and their values belong to the message, and each is used only after
+    // its call has succeeded.
     unsafe {
         if Code::from(sys::rd_kafka_message_headers(message.ptr(), &raw mut headers)) != Code::NoError {
             return;

@@ -1,4 +1,5 @@
-//! Samples whether the keys of records name their rows. If they do not, a tombstone would remove the row of another record.
+//! Samples whether the keys of records name their rows. If they do not, a tombstone would remove the row of
+//! another record.
 
 use embergrid_base::types::{Error, Result};
 
@@ -24,7 +25,8 @@ impl KeyCheck {
         self.owed_matches = if is_match { self.owed_matches.saturating_sub(1) } else { RUN };
     }
 
-    /// The check that follows a sample of old records. One match clears their mismatch, since the producer may have been mended.
+    /// The check that follows a sample of old records. One match clears their mismatch, since the producer
+    /// may have been mended.
     pub(super) fn resumed(self) -> Self {
         KeyCheck { records: 0, owed_matches: self.owed_matches.min(1) }
     }

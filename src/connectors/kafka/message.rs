@@ -21,8 +21,8 @@ const OVERHEAD_BYTES: usize = 200;
 /// Encodes changes into buffers that it reuses.
 pub(super) struct Encoder {
     map: Arc<MapView>,
-    /// The parts of the record's key: each `"NAME":`, and the index of its column unless it is the row's key. Without parts, the
-    /// record's key is the affinity or else the row's key.
+    /// The parts of the record's key: each `"NAME":`, and the index of its column unless it is the row's key.
+    /// Without parts, the record's key is the affinity or else the row's key.
     key_parts: Vec<(String, Option<usize>)>,
     /// Whether the key of a record must identify its row, as tombstones need.
     is_mirror: bool,

@@ -1,6 +1,7 @@
 //! A prefetch queue for each partition of a consumer, so that a merge reads each at its own pace.
 //!
-//! librdkafka stops fetching a partition while its queue is full. Pausing it instead would discard the prefetched records.
+//! librdkafka stops fetching a partition while its queue is full. Pausing it instead would discard the
+//! prefetched records.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,8 +16,8 @@ use super::{
 };
 use embergrid_base::types::Result;
 
-/// The settings of a consumer with a queue for each of so many partitions. They share 4 MiB, and each holds at least two chunks
-/// of the merge: a queue that one chunk drains was never full.
+/// The settings of a consumer with a queue for each of so many partitions. They share 4 MiB, and each holds
+/// at least two chunks of the merge: a queue that one chunk drains was never full.
 pub(super) fn settings(partitions: usize) -> Vec<(&'static str, String)> {
     let bytes = ((4 << 20) / partitions.max(1)).clamp(16 << 10, 1 << 20);
     vec![
@@ -24,7 +25,8 @@ pub(super) fn settings(partitions: usize) -> Vec<(&'static str, String)> {
         ("queued.max.messages.kbytes", (bytes >> 10).to_string()),
         ("queued.min.messages", (bytes / 128).to_string()),
         ("max.partition.fetch.bytes", bytes.to_string()),
-        // A broker has one fetch in flight. A long poll for its idle partitions would starve those whose queues were full.
+        // A broker has one fetch in flight. A long poll for its idle partitions would starve those whose
+        // queues were full.
         ("fetch.wait.max.ms", "10".to_owned()),
     ]
 }
@@ -38,7 +40,8 @@ pub(super) struct Queue<'a> {
 }
 
 impl<'a> Queue<'a> {
-    /// Separates a partition that is yet to be assigned at `start`. `filled` is notified whenever its queue ceases to be empty.
+    /// Separates a partition that is yet to be assigned at `start`. `filled` is notified whenever its queue
+    /// ceases to be empty.
     pub(super) fn new(reader: &'a Reader, partition: i32, start: u64, filled: Arc<Notify>) -> Result<Self> {
         let mut native = reader.split_queue(partition)?;
         native.set_nonempty_callback(move || filled.notify_one());

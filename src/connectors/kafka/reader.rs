@@ -30,8 +30,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("auto.offset.reset", "error"),
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
-    // The prefetch queue holds 2 MiB, and one more response of each broker, decompressed. No setting bounds that further: a broker
-    // sends its first batch whole, whatever `fetch.max.bytes` says.
+    // The prefetch queue holds 2 MiB, and one more response of each broker, decompressed. No setting bounds
+    // that further: a broker sends its first batch whole, whatever `fetch.max.bytes` says.
     ("queued.max.messages.kbytes", "2048"),
     ("queued.min.messages", "8192"),
     ("message.max.bytes", "1000000"),
@@ -132,7 +132,8 @@ impl Reader {
             .await
     }
 
-    /// Diverts the records of a partition from the batches to a queue, which must be dropped before the reader.
+    /// Diverts the records of a partition from the batches to a queue, which must be dropped before the
+    /// reader.
     pub(super) fn split_queue(&self, partition: i32) -> Result<PartitionQueue<Callbacks>> {
         let queue = self.client.native.split_partition_queue(&self.topic, partition);
         queue.ok_or_else(|| self.explain(Code::UnknownPartition.into()))

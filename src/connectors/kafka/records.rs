@@ -43,7 +43,8 @@ pub(super) struct RecordDecoder {
     reads_keys: bool,
     /// The registry of the values, if they are Avro.
     registry: Option<Registry>,
-    /// The subject whose defaults complete old values. An update has none: it sets only the fields that its record has.
+    /// The subject whose defaults complete old values. An update has none: it sets only the fields that its
+    /// record has.
     subject: Option<String>,
     tombstones: TombstoneRule,
     /// None unless tombstones change rows whose keys come from the values.
@@ -55,8 +56,8 @@ pub(super) struct RecordDecoder {
 enum TombstoneRule {
     Never,
     Always,
-    /// All but those that follow the delete of their key, as Debezium's do until the topic is compacted. For each partition whose
-    /// last record has left no row, it has the hash of that record's key.
+    /// All but those that follow the delete of their key, as Debezium's do until the topic is compacted. For
+    /// each partition whose last record has left no row, it has the hash of that record's key.
     UnlessDeleted(HashMap<i32, u128>),
 }
 
@@ -92,8 +93,8 @@ impl RecordDecoder {
         })
     }
 
-    /// Decodes records of the split with this identity, each into up to two items. They take its key, headers and value.
-    /// It fails only if the schema registry does.
+    /// Decodes records of the split with this identity, each into up to two items. They take its key, headers
+    /// and value. It fails only if the schema registry does.
     pub(super) async fn decode(&mut self, split: &Arc<str>, records: &mut [Record]) -> Result<Vec<Item>> {
         let mut items = Vec::with_capacity(records.len());
         for record in records {

@@ -72,7 +72,8 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// A registry, and the schemas that it has served. An unknown id is not cached, since it may be registered later.
+/// A registry, and the schemas that it has served. An unknown id is not cached, since it may be registered
+/// later.
 pub(super) struct Registry {
     http: Http,
     url: String,
@@ -101,8 +102,8 @@ impl Registry {
         self.get(&SchemaId::Number(0).path()).await.map(drop)
     }
 
-    /// Decodes Avro data by the schema that its header or prefix names, with the defaults of `subject`. The outer error is the
-    /// registry's, and the inner one the record's.
+    /// Decodes Avro data by the schema that its header or prefix names, with the defaults of `subject`. The
+    /// outer error is the registry's, and the inner one the record's.
     pub(super) async fn decode<'a>(
         &'a mut self,
         header: Option<&[u8]>,
@@ -129,8 +130,8 @@ impl Registry {
         known.as_ref().map_err(|error| error.clone().within(format_args!("schema {id}")))
     }
 
-    /// Fetches a schema into the cache. It gains the fields that later versions of `subject` have added. An error is the
-    /// registry's.
+    /// Fetches a schema into the cache. It gains the fields that later versions of `subject` have added. An
+    /// error is the registry's.
     async fn load(&mut self, id: SchemaId, subject: Option<&str>) -> Result<()> {
         let Some(entry) = self.get(&id.path()).await? else { return Ok(()) };
         let Some(mut schema) = self.resolve(&entry).await? else { return Ok(()) };
@@ -148,13 +149,15 @@ impl Registry {
         Ok(())
     }
 
-    /// The number of a subject's latest version; none if there is no such subject, or the login may not read it.
+    /// The number of a subject's latest version; none if there is no such subject, or the login may not read
+    /// it.
     pub(super) async fn latest_version(&self, subject: &str) -> Result<Option<i64>> {
         let latest = self.get(&format!("subjects/{}/versions/latest", escape(subject))).await?;
         Ok(latest.and_then(|latest| latest["version"].as_i64()))
     }
 
-    /// The versions of a subject that follow a writer's schema, newest first. Empty if that schema is not one of the subject's.
+    /// The versions of a subject that follow a writer's schema, newest first. Empty if that schema is not one
+    /// of the subject's.
     async fn versions_after(&mut self, writer: &Value, subject: &str) -> Result<Vec<Value>> {
         let latest = self.latest_version(subject).await?.unwrap_or(0);
         if std::mem::replace(&mut self.version, latest) != latest {
@@ -195,7 +198,8 @@ impl Registry {
         Ok(Some(Schema::parse(&texts)))
     }
 
-    /// None if the registry says that there is no such schema. A bare 404 is a wrong URL, which must not make dead letters.
+    /// None if the registry says that there is no such schema. A bare 404 is a wrong URL, which must not make
+    /// dead letters.
     async fn get(&self, path: &str) -> Result<Option<Value>> {
         let hint = "check the `url`, `user` and `password` of `schema_registry`, and that the registry runs";
         let answer = self.http.request(&format!("{}/{path}", self.url), None).await;
@@ -204,7 +208,8 @@ impl Registry {
         match body["error_code"].as_u64() {
             Some(40_400..40_500) => Ok(None),
             _ if status.as_u16() == 403 && path.ends_with("/latest") => Ok(None),
-            // A registry that has no GUIDs, or no such large ids, does not know the path. The probe tells that from a wrong URL.
+            // A registry that has no GUIDs, or no such large ids, does not know the path. The probe tells
+            // that from a wrong URL.
             _ if status.as_u16() == 404 && path != SchemaId::Number(0).path() => {
                 Box::pin(self.ping()).await.map(|()| None)
             }

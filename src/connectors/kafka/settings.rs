@@ -7,7 +7,8 @@ use crate::Options;
 use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
 use embergrid_base::types::{Error, Result, shown_name};
 
-/// The allow-list of `options`. Other settings load libraries, run commands, read files, or would break a guarantee.
+/// The allow-list of `options`. Other settings load libraries, run commands, read files, or would break a
+/// guarantee.
 pub(super) const ALLOWED_OPTIONS: &[&str] = &[
     "batch.num.messages",
     "broker.address.family",
@@ -91,7 +92,8 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
     Ok(config)
 }
 
-/// The system's trust store as PEM, as the other connectors find it. A vendored OpenSSL would look only in `/usr/local/ssl`.
+/// The system's trust store as PEM, as the other connectors find it. A vendored OpenSSL would look only in
+/// `/usr/local/ssl`.
 fn system_certificates() -> Result<String> {
     let certificates = rustls_native_certs::load_native_certs().certs;
     if certificates.is_empty() {

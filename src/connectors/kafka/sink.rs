@@ -260,10 +260,12 @@ impl Producer {
         failure.map_or(Ok(()), |failure| Err(self.client.events.explain(failure, "write to Kafka")))
     }
 
-    /// Commits the transaction, whose records are acknowledged, and begins the next. Brokers learn of that with its first record.
+    /// Commits the transaction, whose records are acknowledged, and begins the next. Brokers learn of that
+    /// with its first record.
     async fn commit(&self) -> Result<()> {
         let commit = |producer: &BaseProducer<Callbacks>| {
-            // `commit_transaction` sleeps for 100 ms unless the polling thread has freed the last delivery reports.
+            // `commit_transaction` sleeps for 100 ms unless the polling thread has freed the last delivery
+            // reports.
             for _ in 0..1_000 {
                 if producer.flush(Duration::ZERO).is_ok() {
                     break;

@@ -40,8 +40,8 @@ pub(super) fn open_missing(
     }
 }
 
-/// The change for `resume --skip`. `open` has the kept position of each split as its start, and `furthest` its greatest
-/// watermark. `starts` and `ends` bound the partitions.
+/// The change for `resume --skip`. `open` has the kept position of each split as its start, and `furthest`
+/// its greatest watermark. `starts` and `ends` bound the partitions.
 pub(super) fn skip(
     name: &str,
     topic: Topic,

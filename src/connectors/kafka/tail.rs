@@ -1,11 +1,13 @@
 //! Decides whether a consumer has read a partition to its end.
 //!
-//! There are two signs, and neither is enough. librdkafka's EOF event says nothing of records that came later. The high watermark
-//! is stale while a full queue stops the fetches, and is out of reach behind an open transaction or a compacted gap.
+//! There are two signs, and neither is enough. librdkafka's EOF event says nothing of records that came
+//! later. The high watermark is stale while a full queue stops the fetches, and is out of reach behind an
+//! open transaction or a compacted gap.
 
 use embergrid_core::ingest::Tail;
 
-/// One sign alone counts as the end after so many microseconds. A fetch would have brought any records by then.
+/// One sign alone counts as the end after so many microseconds. A fetch would have brought any records by
+/// then.
 const DOUBT_US: u64 = 1_000_000;
 
 /// The outcome of polling a partition's queue for one chunk.

@@ -1,4 +1,5 @@
-//! The checks of `apply`. They connect under a client id of their own, so they never disturb a running source.
+//! The checks of `apply`. They connect under a client id of their own, so they never disturb a running
+//! source.
 
 use std::{sync::Arc, time::Duration};
 
@@ -103,7 +104,8 @@ fn check_spec(spec: &SourceSpec) -> Result<()> {
     Ok(())
 }
 
-/// A repeated message is no new event only while its row exists, and it may come as late as the session lasts.
+/// A repeated message is no new event only while its row exists, and it may come as late as the session
+/// lasts.
 fn check_lifetime(expiry: Expiry, session_ms: u64) -> Result<()> {
     match expiry.ttl_ms.into_iter().chain(expiry.max_idle_ms).min() {
         Some(row_ms) if row_ms <= session_ms => Err(Error::invalid(format!(

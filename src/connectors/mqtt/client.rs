@@ -1,7 +1,8 @@
 //! A connection to a broker, on the packets of rumqttc.
 //!
-//! The library's event loop sends pings only while it also reads, so it cannot apply back-pressure. Here the two directions are
-//! independent: a source that stops reading leaves the messages with the broker, and still keeps its connection alive.
+//! The library's event loop sends pings only while it also reads, so it cannot apply back-pressure. Here the
+//! two directions are independent: a source that stops reading leaves the messages with the broker, and still
+//! keeps its connection alive.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -106,7 +107,8 @@ impl Client {
 
     pub(super) async fn subscribe(&mut self, filter: &str) -> Result<()> {
         self.sender.send(vec![subscription(SUBSCRIPTION_ID, [filter.to_owned()])]).await?;
-        // A resumed session has its subscription, and sends its backlog before the answer, which the receiver checks then.
+        // A resumed session has its subscription, and sends its backlog before the answer, which the receiver
+        // checks then.
         if !self.is_resumed {
             let answer = timeout(HANDSHAKE_TIMEOUT, self.receiver.control()).await;
             check(&answer.map_err(|_| broken(io::ErrorKind::TimedOut.into()))??)?;

@@ -1,7 +1,7 @@
 //! Splits the bytes from a broker into packets.
 //!
-//! Messages are parsed here and not by the library, for which one that is too long, or is not the UTF-8 that it claims to be, ends
-//! the connection. The broker would send it again for ever.
+//! Messages are parsed here and not by the library, for which one that is too long, or is not the UTF-8 that
+//! it claims to be, ends the connection. The broker would send it again for ever.
 
 use bytes::{Buf, Bytes, BytesMut};
 use rumqttc::Packet;
@@ -90,7 +90,8 @@ fn message(first: u8, mut body: Bytes, is_truncated: bool) -> Option<Message> {
     Some(Message { topic, id, properties, payload, is_truncated })
 }
 
-/// Takes one property of a message, and keeps it if it is a user property. None at the end, or if it is malformed.
+/// Takes one property of a message, and keeps it if it is a user property. None at the end, or if it is
+/// malformed.
 fn take_property(rest: &mut &[u8], user: &mut Headers) -> Option<()> {
     let length = match rest.try_get_u8().ok()? {
         USER_PROPERTY => {

@@ -1,8 +1,10 @@
-//! Marker subscriptions tell the session that a source has subscribed in from an empty one with the same client id.
+//! Marker subscriptions tell the session that a source has subscribed in from an empty one with the same
+//! client id.
 //!
-//! Connecting creates a session where there is none. If a task dies before it has reported the loss, the broker says "session
-//! present" to its successor. But that session has no markers. MQTT can only test a subscription by ending it, so a session has
-//! several: each check uses up one, and all are renewed once it has passed.
+//! Connecting creates a session where there is none. If a task dies before it has reported the loss, the
+//! broker says "session present" to its successor. But that session has no markers. MQTT can only test a
+//! subscription by ending it, so a session has several: each check uses up one, and all are renewed once it
+//! has passed.
 
 use rumqttc::{Packet, SubAck, SubscribeReasonCode, UnsubAck, UnsubAckReason, Unsubscribe};
 
@@ -37,7 +39,8 @@ pub(super) async fn is_replaced(client: &mut Client, client_id: &str) -> Result<
             Some(_) => return Err(unexpected("UNSUBACK")),
         }
     }
-    // Their absence means nothing if the broker refuses markers. This filter is like them, but is never tested.
+    // Their absence means nothing if the broker refuses markers. This filter is like them, but is never
+    // tested.
     client.sender.send(vec![subscription(FIRST_ID + MARKERS, [filter(client_id, MARKERS)])]).await?;
     match client.receiver.answer().await? {
         Some(Packet::SubAck(SubAck { return_codes, .. })) => {

@@ -1,17 +1,20 @@
 //! The MQTT source: version 5, at least once, in order for each topic.
 //!
-//! A source is one client with a fixed id and a persistent session. It subscribes with QoS 1, and acknowledges messages in order
-//! once their rows or dead letters are committed. After a failure the broker repeats the others; a repeat finds its row and
-//! is no new event. So the key should come from the message, and the rows of a map with rolling features must outlive
-//! `session_expiry`. `@topic` is the topic of a message, `@headers` are its user properties, and `@time` is the time of its arrival.
-//! `@id` is new for each delivery, so with it a repeat counts twice.
+//! A source is one client with a fixed id and a persistent session. It subscribes with QoS 1, and
+//! acknowledges messages in order once their rows or dead letters are committed. After a failure the broker
+//! repeats the others; a repeat finds its row and is no new event. So the key should come from the message,
+//! and the rows of a map with rolling features must outlive `session_expiry`. `@topic` is the topic of a
+//! message, `@headers` are its user properties, and `@time` is the time of its arrival. `@id` is new for each
+//! delivery, so with it a repeat counts twice.
 //!
-//! - A source reads what is published after its `apply` or `reset`, whatever `start` says. It takes no retained messages, and no
-//!   shared subscription. Messages that are published with QoS 0 are delivered at most once.
-//! - While it is paused, down or slow, the broker queues the messages. **mosquitto by default drops them silently beyond 1,000**:
-//!   raise `max_queued_messages`, and set `persistence true`. The lag covers only the messages that have arrived.
-//! - If the broker has lost the session, by its expiry or by a restart, messages may be missing. The source then fails until
-//!   `connector resume --skip` or `connector reset`.
+//! - A source reads what is published after its `apply` or `reset`, whatever `start` says. It takes no
+//!   retained messages, and no shared subscription. Messages that are published with QoS 0 are delivered at
+//!   most once.
+//! - While it is paused, down or slow, the broker queues the messages. **mosquitto by default drops them
+//!   silently beyond 1,000**: raise `max_queued_messages`, and set `persistence true`. The lag covers only
+//!   the messages that have arrived.
+//! - If the broker has lost the session, by its expiry or by a restart, messages may be missing. The source
+//!   then fails until `connector resume --skip` or `connector reset`.
 //! - A reset discards the session with its queue, and so does deleting the source.
 //! - A message above 4 MiB is a dead letter.
 
@@ -63,7 +66,8 @@ async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<C
     task.require_lease()?;
     let mut client = Client::connect(&definition.options, connection, session).await?;
     if source.seek.is_none() && (!client.is_resumed || marker::is_replaced(&mut client, &client_id).await?) {
-        // If the broker refuses markers, the next attempt would mistake the session that has just begun for the lost one.
+        // If the broker refuses markers, the next attempt would mistake the session that has just begun for
+        // the lost one.
         if !client.is_resumed {
             drop(client);
             drop(clean_up_source(definition, connection).await);
@@ -75,7 +79,8 @@ async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<C
     Ok(client)
 }
 
-/// Opens a split that counts the messages of this connection, and closes the one before. Its name is the topic filter.
+/// Opens a split that counts the messages of this connection, and closes the one before. Its name is the
+/// topic filter.
 async fn open_split(task: &SourceTask) -> Result<SplitWriter> {
     let source = task.source();
     let identity = format!("{:032x}", fastrand::u128(..));

@@ -63,7 +63,8 @@ async fn receive(
         let ids = messages.iter().filter_map(|message| message.id).collect();
         let items = decode(&mut decoder, messages, count, now);
         count = items.last().map_or(count, |last| last.offset.major);
-        // `committed` knows only queued records, so the acknowledgement must not be pending before this returns.
+        // `committed` knows only queued records, so the acknowledgement must not be pending before this
+        // returns.
         writer.send(items).await;
         if received.send(Unacknowledged { upto: Offset::new(count), ids, received_us }).await.is_err() {
             return Ok(());

@@ -1,24 +1,30 @@
 //! Parquet files as the records of a source, and as the target of a sink.
 //!
 //! # Source
-//! Each row is a record, whose offset is its number from 1. Only the columns that the map needs are fetched, by ranged reads, and a
-//! restart skips the row groups before its position. [`embergrid_service::row_files::parquet`] lists the types. A row that does not
-//! fit the map is a dead letter; a file that is corrupt or lacks a required column is an error.
+//! Each row is a record, whose offset is its number from 1. Only the columns that the map needs are fetched,
+//! by ranged reads, and a restart skips the row groups before its position.
+//! [`embergrid_service::row_files::parquet`] lists the types. A row that does not fit the map is a dead
+//! letter; a file that is corrupt or lacks a required column is an error.
 //!
-//! A source that merges by time first checks the order of a file, and if necessary sorts it into a temporary file.
+//! A source that merges by time first checks the order of a file, and if necessary sorts it into a temporary
+//! file.
 //!
-//! A page can be decoded only as a whole, so the source holds the present page and the dictionary of each column beside its buffer.
+//! A page can be decoded only as a whole, so the source holds the present page and the dictionary of each
+//! column beside its buffer.
 //!
 //! # Sink
-//! A sink writes `00000000000000000001.parquet`, `00000000000000000002.parquet` and so on into a directory of its own; a directory
-//! with the files of another sink, even a deleted one, is refused. A file appears atomically, is never empty, and closes at 128 MiB of
-//! rows or after `max_age`. Its columns are the key, the map's columns, `__op` (`snapshot`, `insert`, `update` or `delete`),
-//! `__position` (null for the rows of a snapshot) and `__cause` (`expired`, `evicted` or null). The changes of a row are in order, by file and within each file.
+//! A sink writes `00000000000000000001.parquet`, `00000000000000000002.parquet` and so on into a directory of
+//! its own; a directory with the files of another sink, even a deleted one, is refused. A file appears
+//! atomically, is never empty, and closes at 128 MiB of rows or after `max_age`. Its columns are the key, the
+//! map's columns, `__op` (`snapshot`, `insert`, `update` or `delete`), `__position` (null for the rows of a
+//! snapshot) and `__cause` (`expired`, `evicted` or null). The changes of a row are in order, by file and
+//! within each file.
 //!
-//! Each change is written exactly once: a file's footer holds the checkpoint that follows its rows, and a file is created only if
-//! its number is free, which fences a stale task. Files may be moved or deleted once the cluster has recorded their number. A task
-//! therefore also checks its node's lease before each file; one that is paused between that check and the file's creation is
-//! fenced only while the successor's file of that number is there.
+//! Each change is written exactly once: a file's footer holds the checkpoint that follows its rows, and a
+//! file is created only if its number is free, which fences a stale task. Files may be moved or deleted once
+//! the cluster has recorded their number. A task therefore also checks its node's lease before each file; one
+//! that is paused between that check and the file's creation is fenced only while the successor's file of
+//! that number is there.
 
 mod retry;
 mod row;

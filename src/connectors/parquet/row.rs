@@ -23,7 +23,8 @@ pub(super) struct RowDecoder {
     mapping: Mapping,
     /// The places of the values that it reads.
     places: Vec<Place>,
-    /// For each input that the file has: the index of its place, and the steps of its path that go into that value.
+    /// For each input that the file has: the index of its place, and the steps of its path that go into that
+    /// value.
     inputs: Vec<Option<(usize, Vec<Step>)>>,
     /// The index of the place of `__op`, in a sink's file.
     op: Option<usize>,

@@ -63,8 +63,8 @@ impl Sort {
         Ok(false)
     }
 
-    /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows without a key or a time
-    /// come first. Fails with `overloaded` if the disk lacks the space.
+    /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows
+    /// without a key or a time come first. Fails with `overloaded` if the disk lacks the space.
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
         let mut sorter = EventSorter::new(RUN_BYTES, &self.scratch.0);

@@ -20,7 +20,8 @@ use crate::{
 use embergrid_base::types::{Error, Offset, Result};
 use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
 
-/// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a dictionary repeats values.
+/// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a
+/// dictionary repeats values.
 const STEP_BYTES: usize = 1 << 20;
 /// The most records that are decoded at once.
 const STEP_RECORDS: usize = 512;
@@ -32,8 +33,9 @@ const SPARE_BYTES: u64 = 4 << 30;
 
 /// The rows of one Parquet file, as records of a source.
 ///
-/// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank, with a digest of the order as its
-/// minor part. So the watermarks of a split tell in which order it was begun, and it goes on in the same one.
+/// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank, with a
+/// digest of the order as its minor part. So the watermarks of a split tell in which order it was begun, and
+/// it goes on in the same one.
 pub(crate) struct ParquetFile {
     shared: Arc<Shared>,
     /// The file and its id, for dead letters.
@@ -69,8 +71,9 @@ enum Rows {
 }
 
 impl ParquetFile {
-    /// Reads the footer. Fails with `invalid` if it is not Parquet or lacks a required field; other errors are the store's.
-    /// The `@id` of a row is `{id}:{number}`. Rows come in the order of the file, unless it is [resumed](Self::resume).
+    /// Reads the footer. Fails with `invalid` if it is not Parquet or lacks a required field; other errors
+    /// are the store's. The `@id` of a row is `{id}:{number}`. Rows come in the order of the file, unless it
+    /// is [resumed](Self::resume).
     pub(crate) async fn open(
         source: &SourceDefinition,
         store: &Store,
@@ -132,7 +135,8 @@ impl ParquetFile {
         }
     }
 
-    /// Whether the reader holds sorted rows for which the disk has ample space. Opening it again would repeat the sort.
+    /// Whether the reader holds sorted rows for which the disk has ample space. Opening it again would repeat
+    /// the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
         self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
     }
@@ -144,8 +148,8 @@ impl ParquetFile {
         }
     }
 
-    /// Some further rows; none at the end. Errors as in `open`, `overloaded` without space to sort, and `invalid` if its order has changed.
-    /// It is cancel safe.
+    /// Some further rows; none at the end. Errors as in `open`, `overloaded` without space to sort, and
+    /// `invalid` if its order has changed. It is cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         let shared = self.shared.clone();
         let position = self.offset.major;
@@ -192,8 +196,8 @@ impl Shared {
         })
     }
 
-    /// A reader decodes a row group from its start, so opening one for each batch takes quadratic time. That remains the
-    /// fallback on a full disk.
+    /// A reader decodes a row group from its start, so opening one for each batch takes quadratic time. That
+    /// remains the fallback on a full disk.
     fn read_ahead(&self, position: u64) -> Result<Rows> {
         let mut reader = self.footer.select(self.decoder.fields())?;
         if !self.scratch.capacity().is_ok_and(|capacity| capacity >= READ_AHEAD_BYTES) {

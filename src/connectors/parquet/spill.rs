@@ -77,7 +77,8 @@ impl Spill {
     }
 }
 
-/// Packs each value as a tag, a length of three bytes, and its bytes. One that makes the row too long becomes an error.
+/// Packs each value as a tag, a length of three bytes, and its bytes. One that makes the row too long becomes
+/// an error.
 pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u8> {
     let mut packed = Vec::new();
     for value in values {

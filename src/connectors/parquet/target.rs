@@ -176,7 +176,8 @@ impl Target for Files {
         })
     }
 
-    /// The compare-and-set is the creation of the file: its name is taken if another task has committed since `expected`.
+    /// The compare-and-set is the creation of the file: its name is taken if another task has committed since
+    /// `expected`.
     fn commit<'a>(
         &'a mut self,
         _expected: Option<&'a Checkpoint>,

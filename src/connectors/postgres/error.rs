@@ -4,10 +4,12 @@ use std::{error::Error as _, fmt::Display, io};
 
 use embergrid_base::types::Error;
 
-/// The classes of SQLSTATE whose messages are about sessions, privileges and objects. Any other may quote a row.
+/// The classes of SQLSTATE whose messages are about sessions, privileges and objects. Any other may quote a
+/// row.
 const SAFE_CLASSES: [&str; 12] = ["08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58"];
 
-/// The classes of SQLSTATE that a row causes: cardinality, data, constraints, check options, limits, `RAISE` in a trigger.
+/// The classes of SQLSTATE that a row causes: cardinality, data, constraints, check options, limits, `RAISE`
+/// in a trigger.
 const ROW_CLASSES: [&str; 6] = ["21", "22", "23", "44", "54", "P0"];
 
 /// Describes the failure of a statement or of a connection.

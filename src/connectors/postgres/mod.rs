@@ -1,35 +1,40 @@
 //! PostgreSQL, version 13 or later: a source of a table's changes, and a sink into a table.
 //!
-//! Names are taken literally, as if quoted. With `tls`, the server's certificate and name are verified. A message of the server
-//! that may quote a row reaches only a dead letter; status and logs get its SQLSTATE.
+//! Names are taken literally, as if quoted. With `tls`, the server's certificate and name are verified. A
+//! message of the server that may quote a row reaches only a dead letter; status and logs get its SQLSTATE.
 //!
 //! # Source
 //!
-//! The source reads a table, with its partitions and children, through the replication slot `embergrid_CLUSTER_ID`. Unless its spec names a
-//! publication, it keeps one of that name too. A reset creates them again, and deleting the source drops them. **A slot keeps WAL
-//! while its source is paused or has failed**; otherwise it is confirmed about a minute after the rows are committed.
+//! The source reads a table, with its partitions and children, through the replication slot
+//! `embergrid_CLUSTER_ID`. Unless its spec names a publication, it keeps one of that name too. A reset
+//! creates them again, and deleting the source drops them. **A slot keeps WAL while its source is paused or
+//! has failed**; otherwise it is confirmed about a minute after the rows are committed.
 //!
 //! - Changes are applied exactly once, in commit order per row and entity. `@time` is the time of the commit.
-//! - A snapshot comes first with `start = "earliest"`, and again whenever the table changes in a way that the stream does not carry.
-//!   For its rows `@time` is the time of the snapshot, and there is no `@id`.
-//! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON text, which fits a
-//!   vector. All else is parsed from its text by the map's column.
+//! - A snapshot comes first with `start = "earliest"`, and again whenever the table changes in a way that the
+//!   stream does not carry. For its rows `@time` is the time of the snapshot, and there is no `@id`.
+//! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON
+//!   text, which fits a vector. All else is parsed from its text by the map's column.
 //!
 //! The requirements and all cases are in `docs/reference/connectors.md`.
 //!
 //! # Sink
 //!
-//! Rows and resume token commit in one transaction, by compare-and-set on a row of `embergrid_sinks` in the table's schema. So
-//! each change is written once, and a stale task cannot commit; one that stalls loses its locks after 10 s. Of the changes of a
-//! key in one batch only the last is written, unless the table refuses that.
+//! Rows and resume token commit in one transaction, by compare-and-set on a row of `embergrid_sinks` in the
+//! table's schema. So each change is written once, and a stale task cannot commit; one that stalls loses its
+//! locks after 10 s. Of the changes of a key in one batch only the last is written, unless the table refuses
+//! that.
 //!
-//! - A missing table is created, with `key` or else the key and the affinity as its primary key, and later gets the map's new columns.
-//!   Any other table is never altered: it needs a unique index, and gets the columns that it has. A map without columns has `value`.
+//! - A missing table is created, with `key` or else the key and the affinity as its primary key, and later
+//!   gets the map's new columns. Any other table is never altered: it needs a unique index, and gets the
+//!   columns that it has. A map without columns has `value`.
 //! - A sink keeps no state in its session, so it works through a connection pooler in transaction mode.
-//! - If the table is dropped or replaced, its rows are missing: the sink fails, until `resume --skip` or `reset`.
+//! - If the table is dropped or replaced, its rows are missing: the sink fails, until `resume --skip` or
+//!   `reset`.
 //! - A row that a type, a constraint or a trigger refuses is a dead letter.
-//! - With `removals = "delete"` the table is a mirror: after a snapshot, the rows that it lacked are deleted, whoever wrote them.
-//!   The table's key type must then keep the text of a key as it is, since that tells its partition.
+//! - With `removals = "delete"` the table is a mirror: after a snapshot, the rows that it lacked are deleted,
+//!   whoever wrote them. The table's key type must then keep the text of a key as it is, since that tells its
+//!   partition.
 
 mod error;
 mod session;

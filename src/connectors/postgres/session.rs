@@ -19,8 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
 /// The name of our sessions in `pg_stat_activity`.
 pub(super) const APPLICATION: &str = "embergrid";
-/// Fixes the text form of values, whatever the defaults of the database and the role are. Compiling a query of the catalog
-/// would take far longer than running it.
+/// Fixes the text form of values, whatever the defaults of the database and the role are. Compiling a query
+/// of the catalog would take far longer than running it.
 pub(super) const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO,YMD -c IntervalStyle=iso_8601 \
      -c extra_float_digits=3 -c bytea_output=hex -c standard_conforming_strings=on -c jit=off";
 

@@ -48,7 +48,8 @@ pub(super) struct TableColumn {
     /// The column's `attnum`, which a later column of the same name does not have.
     pub(super) number: i16,
     pub(super) type_id: u32,
-    /// Its type in SQL, without a length or a domain: a cast to `varchar(5)` would cut a value that an assignment refuses.
+    /// Its type in SQL, without a length or a domain: a cast to `varchar(5)` would cut a value that an
+    /// assignment refuses.
     pub(super) type_name: String,
 }
 

@@ -17,8 +17,8 @@ pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
     pairs.map(|pair| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
-/// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest time. None for years
-/// outside 1 to 9999.
+/// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest
+/// time. None for years outside 1 to 9999.
 pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
     if text.ends_with("+00") {
         return Timestamp::from_rfc3339(text);
@@ -73,7 +73,8 @@ fn parse_quoted(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
     }
 }
 
-/// Formats a value; none for null. A vector is an array if `is_array`, or else in the form of JSON and of pgvector.
+/// Formats a value; none for null. A vector is an array if `is_array`, or else in the form of JSON and of
+/// pgvector.
 pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
     Some(match value {
         Scalar::Null => return None,

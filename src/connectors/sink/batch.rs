@@ -55,7 +55,8 @@ impl Batch {
         self.items.len() >= MAX_ITEMS || self.bytes + self.failed_bytes >= MAX_BYTES
     }
 
-    /// Whether more changes are probably waiting: it is full, or a partition has used most of its flow control window.
+    /// Whether more changes are probably waiting: it is full, or a partition has used most of its flow
+    /// control window.
     fn leaves_backlog(&self, window: u32) -> bool {
         self.is_full() || self.costs.values().any(|cost| *cost > window / 2)
     }
@@ -71,8 +72,8 @@ pub(super) struct Backlog {
 impl Backlog {
     /// Records a batch that has been read. `window` is the flow control window of each partition.
     ///
-    /// A batch without events proves nothing. A commit may have cut its read short while the credits for the next events were
-    /// on their way.
+    /// A batch without events proves nothing. A commit may have cut its read short while the credits for the
+    /// next events were on their way.
     pub(super) fn note(&mut self, batch: &Batch, window: u32, now_us: u64) {
         if batch.leaves_backlog(window) {
             self.until_us = now_us + QUIET_US;

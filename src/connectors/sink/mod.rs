@@ -1,21 +1,25 @@
 //! The part of a sink that is the same for all systems.
 //!
-//! A sink is one task with an ordinary subscription, so it never slows writers. It commits the subscription's token to its
-//! [`Target`] in the same atomic step as the rows, and resumes from there. So every change is written exactly once, in order for
-//! each row and entity. Only the rows of a snapshot may repeat: an interrupted snapshot of a partition begins again.
+//! A sink is one task with an ordinary subscription, so it never slows writers. It commits the subscription's
+//! token to its [`Target`] in the same atomic step as the rows, and resumes from there. So every change is
+//! written exactly once, in order for each row and entity. Only the rows of a snapshot may repeat: an
+//! interrupted snapshot of a partition begins again.
 //!
-//! - **Start.** With `snapshot = false` the sink first stores its position in the catalog, even while the target is down. A
-//!   changed `where`, `updates` or `removals` keeps the position, and applies from there on.
+//! - **Start.** With `snapshot = false` the sink first stores its position in the catalog, even while the
+//!   target is down. A changed `where`, `updates` or `removals` keeps the position, and applies from there
+//!   on.
 //! - **Idle.** Without rows it stores its token every 10 s, so that it does not fall out of the retained log.
-//! - **Overrun.** If a partition's log no longer reaches back to the token, that is counted, and a snapshot of the partition
-//!   follows. With `on_overrun = "fail"` the sink fails instead, until `connector resume --skip` or `connector reset`.
-//! - **Lost token.** The catalog hears of checkpoints about every 10 s. A target that is behind the catalog has lost data, and the
-//!   sink fails. `resume --skip` goes on from the catalog's checkpoint.
-//! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in `NAME-dead`
-//!   before the commit that passes it.
-//! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds its lease.
-//! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It grows while the target is
-//!   down, and while a partition cannot be read.
+//! - **Overrun.** If a partition's log no longer reaches back to the token, that is counted, and a snapshot
+//!   of the partition follows. With `on_overrun = "fail"` the sink fails instead, until
+//!   `connector resume --skip` or `connector reset`.
+//! - **Lost token.** The catalog hears of checkpoints about every 10 s. A target that is behind the catalog
+//!   has lost data, and the sink fails. `resume --skip` goes on from the catalog's checkpoint.
+//! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in
+//!   `NAME-dead` before the commit that passes it.
+//! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds
+//!   its lease.
+//! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It
+//!   grows while the target is down, and while a partition cannot be read.
 
 mod batch;
 mod letter;

@@ -1,7 +1,7 @@
 //! Keeps the old version of a row from overwriting the new one, after its affinity has changed.
 //!
-//! The two are in different partitions, whose changes have no order. So if they contend for one row of the target, the map decides:
-//! the one that it no longer has is not written.
+//! The two are in different partitions, whose changes have no order. So if they contend for one row of the
+//! target, the map decides: the one that it no longer has is not written.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,8 @@ use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
 
-/// The longest wait while the map has both versions, in microseconds: a removal may commit after the put of its move.
+/// The longest wait while the map has both versions, in microseconds: a removal may commit after the put of
+/// its move.
 const SETTLE_US: u64 = 2_000_000;
 const POLL: Duration = Duration::from_millis(20);
 const KEYS_PER_CALL: usize = 512;
@@ -28,12 +29,14 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
 
 #[derive(Default)]
 pub(super) struct Arbiter {
-    /// A group of keys that has outlasted a wait. While the map has them, there is no further wait, which would throttle the sink.
+    /// A group of keys that has outlasted a wait. While the map has them, there is no further wait, which
+    /// would throttle the sink.
     pub(super) duplicates: Vec<Key>,
 }
 
 impl Arbiter {
-    /// Drops the upserts of rows that have moved. `stored` are [their rivals](super::Target::stored_rivals) in the target.
+    /// Drops the upserts of rows that have moved. `stored` are [their rivals](super::Target::stored_rivals)
+    /// in the target.
     pub(super) async fn drop_outdated(
         &mut self,
         grid: &Grid,

@@ -1,7 +1,8 @@
 //! Sends the rows of a sink's dead letters again, as they are now.
 //!
-//! The running task reads them between two batches, so none is older than what the target has. It writes each once its stream has
-//! reached the row's version, so no older change follows. If the stream brings the row first, that change stands in for it.
+//! The running task reads them between two batches, so none is older than what the target has. It writes each
+//! once its stream has reached the row's version, so no older change follows. If the stream brings the row
+//! first, that change stands in for it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -141,7 +142,8 @@ impl Resend {
         !self.waiting.is_empty()
     }
 
-    /// Drops the rows that a batch of the stream has in the same or a later state. If that is refused, it gets its own letter.
+    /// Drops the rows that a batch of the stream has in the same or a later state. If that is refused, it
+    /// gets its own letter.
     pub(super) fn follow(&mut self, batch: &Batch) {
         for item in &batch.items {
             let Item::Change(Change { row, position: Some(position), .. }) = item else {
@@ -154,8 +156,8 @@ impl Resend {
         }
     }
 
-    /// Takes the changes that the stream has `reached`, in the order of their versions. A removal has no version of its own, and
-    /// waits until the stream has no backlog.
+    /// Takes the changes that the stream has `reached`, in the order of their versions. A removal has no
+    /// version of its own, and waits until the stream has no backlog.
     pub(super) fn take_due(
         &mut self,
         reached: impl Fn(PartitionId) -> Option<Seq>,
@@ -199,7 +201,8 @@ fn held_for_rival(name: &str) -> Outcome {
     )
 }
 
-/// The change that brings the target up to date, given the row in the map and in its letter; or the outcome if there is none.
+/// The change that brings the target up to date, given the row in the map and in its letter; or the outcome
+/// if there is none.
 fn choose(
     sink: &SinkDefinition,
     filter: &RowFilter,

@@ -11,13 +11,14 @@ use embergrid_core::{catalog::Checkpoint, store::Record};
 /// A connection to the target of a sink.
 ///
 /// The task calls [`fence`](Self::fence), then [`read_checkpoint`](Self::read_checkpoint), then any number of
-/// [`write`](Self::write)s before each [`commit`](Self::commit). After an error it drops the target, and connects again. Dropping it,
-/// at any `await`, gives up what is not committed.
+/// [`write`](Self::write)s before each [`commit`](Self::commit). After an error it drops the target, and
+/// connects again. Dropping it, at any `await`, gives up what is not committed.
 pub(crate) trait Target: Send {
     /// When to commit.
     fn policy(&self) -> Policy;
 
-    /// The rows of the map that overwrite each other in the target, in the order in which they happen to be written.
+    /// The rows of the map that overwrite each other in the target, in the order in which they happen to be
+    /// written.
     fn rivals(&self) -> Option<Rivals> {
         None
     }
@@ -27,31 +28,34 @@ pub(crate) trait Target: Send {
         false
     }
 
-    /// The keys of the stored rows that the upserts among `items` would overwrite, and that have another affinity. None unless
-    /// the target identifies rows by the map's key alone, and can tell their affinities.
+    /// The keys of the stored rows that the upserts among `items` would overwrite, and that have another
+    /// affinity. None unless the target identifies rows by the map's key alone, and can tell their
+    /// affinities.
     fn stored_rivals<'a>(&'a mut self, _items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Prevents every earlier task from committing. A target whose commit is a compare-and-set has nothing to do.
+    /// Prevents every earlier task from committing. A target whose commit is a compare-and-set has nothing to
+    /// do.
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// The last committed checkpoint, of whatever generation; none if there is none. `reported` is the catalog's, from which a
-    /// target may begin its search.
+    /// The last committed checkpoint, of whatever generation; none if there is none. `reported` is the
+    /// catalog's, from which a target may begin its search.
     fn read_checkpoint<'a>(
         &'a mut self,
         reported: Option<&'a Checkpoint>,
     ) -> BoxFuture<'a, Fallible<Option<Checkpoint>>>;
 
-    /// Adds items to the open transaction or file, in order. Returns the changes that the target will never take, and has left
-    /// out. They are committed as dead letters before the next commit.
+    /// Adds items to the open transaction or file, in order. Returns the changes that the target will never
+    /// take, and has left out. They are committed as dead letters before the next commit.
     fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>>;
 
-    /// Commits what was written together with `next`, or neither. `expected` is the checkpoint that the target must have, as it
-    /// was read or last committed; if it has another, the error is transient. `next.sequence` is above that of `expected`, and of
-    /// `reported`: by one, unless the target has lost checkpoints.
+    /// Commits what was written together with `next`, or neither. `expected` is the checkpoint that the
+    /// target must have, as it was read or last committed; if it has another, the error is transient.
+    /// `next.sequence` is above that of `expected`, and of `reported`: by one, unless the target has lost
+    /// checkpoints.
     fn commit<'a>(
         &'a mut self,
         expected: Option<&'a Checkpoint>,
@@ -62,7 +66,8 @@ pub(crate) trait Target: Send {
 /// Rows of a map that share one key of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rivals {
-    /// A row before and after a change of its affinity, in a target that cannot tell [which it has](Target::stored_rivals).
+    /// A row before and after a change of its affinity, in a target that cannot tell
+    /// [which it has](Target::stored_rivals).
     Moved,
     /// Rows with different keys.
     Distinct,
@@ -75,13 +80,14 @@ pub(crate) struct Policy {
     pub(crate) max_bytes: usize,
     /// It commits once the first uncommitted row has waited so long.
     pub(crate) max_age: Duration,
-    /// Whether [`Target::commit`] stores the checkpoint. If not, it only waits for acknowledgements, the checkpoint goes to the
-    /// catalog afterwards, and `read_checkpoint` returns the reported one.
+    /// Whether [`Target::commit`] stores the checkpoint. If not, it only waits for acknowledgements, the
+    /// checkpoint goes to the catalog afterwards, and `read_checkpoint` returns the reported one.
     pub(crate) stores_checkpoint: bool,
-    /// Whether it can commit a checkpoint without rows. If not, the catalog takes a later token for the last sequence number.
+    /// Whether it can commit a checkpoint without rows. If not, the catalog takes a later token for the last
+    /// sequence number.
     pub(crate) commits_empty: bool,
-    /// Whether a stale task stays fenced. Files fence it only until someone moves them away, so the task checks its assignment
-    /// before each commit.
+    /// Whether a stale task stays fenced. Files fence it only until someone moves them away, so the task
+    /// checks its assignment before each commit.
     pub(crate) is_fencing_durable: bool,
 }
 
@@ -90,9 +96,11 @@ pub(crate) struct Policy {
 pub(crate) enum Item {
     /// The change of a row.
     Change(Change),
-    /// A snapshot of this partition follows, the first or after an overrun. It may begin again before it ends.
+    /// A snapshot of this partition follows, the first or after an overrun. It may begin again before it
+    /// ends.
     SnapshotBegin(#[cfg_attr(not(feature = "postgres"), expect(dead_code))] PartitionId),
-    /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows that they lacked.
+    /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows
+    /// that they lacked.
     SnapshotEnd,
 }
 

@@ -181,7 +181,8 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// Takes up a page of a retry, and writes its rows that are due. Returns the page until all of it is committed.
+    /// Takes up a page of a retry, and writes its rows that are due. Returns the page until all of it is
+    /// committed.
     async fn resend(&mut self, under_way: Option<Resend>, is_drained: bool) -> Fallible<Option<Resend>> {
         let mut resend = match under_way.filter(Resend::is_wanted) {
             Some(resend) => resend,
@@ -277,7 +278,8 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// Shows the error until rows commit or none are waiting: a target may accept every connection and no write.
+    /// Shows the error until rows commit or none are waiting: a target may accept every connection and no
+    /// write.
     fn stall(&self, fault: &Fault) {
         if let Fault::Transient(error) = fault {
             self.status.update(|observed| observed.stall = Some(error.clone()));

@@ -1,6 +1,7 @@
 //! The part of a record that its dead letter keeps beside its bytes, so that it can be decoded again.
 //!
-//! Every record carries it until its commit, so it is moved or shared wherever the reader has it already. Only a letter encodes it.
+//! Every record carries it until its commit, so it is moved or shared wherever the reader has it already.
+//! Only a letter encodes it.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ pub(crate) enum Context {
         file: Arc<TextFile>,
         end: u64,
     },
-    /// The row with this number, from 1. It is read from its file again, since a mended source may read other columns.
+    /// The row with this number, from 1. It is read from its file again, since a mended source may read other
+    /// columns.
     Parquet {
         file: Arc<(Object, String)>,
         number: u64,
@@ -99,7 +101,8 @@ pub(super) struct Original {
 }
 
 impl Original {
-    /// The id for the letter of a snapshot's row. It depends on the row alone, so that each resync does not store it again.
+    /// The id for the letter of a snapshot's row. It depends on the row alone, so that each resync does not
+    /// store it again.
     pub(super) fn snapshot_id(&self) -> Option<String> {
         let Context::Postgres { columns, offset: None, .. } = &self.context else { return None };
         Some(format!("{:016x}{:016x}", xxh3_64(&columns.0), xxh3_64(&self.record)))

@@ -35,8 +35,8 @@ use embergrid_core::{
 };
 use embergrid_node::runtime::Grid;
 
-/// A source stops reading while its uncommitted records have so many bytes. Its client's buffers may take twice that, and the
-/// rest of its 16 MiB is for the batches in flight.
+/// A source stops reading while its uncommitted records have so many bytes. Its client's buffers may take
+/// twice that, and the rest of its 16 MiB is for the batches in flight.
 const BUFFER_BYTES: usize = 4 << 20;
 /// The same for its uncommitted dead letters.
 const LETTER_BYTES: usize = 256 << 10;
@@ -72,8 +72,8 @@ pub(super) struct State {
     letters: Vec<(SplitId, Offset, DeadLetter)>,
     /// The bytes of the letters that are not committed.
     letter_bytes: usize,
-    /// Set once the map of dead letters is full. The source takes no further record, and fails when the watermarks have passed
-    /// those that it has: else it would meet the same ones after every resume.
+    /// Set once the map of dead letters is full. The source takes no further record, and fails when the
+    /// watermarks have passed those that it has: else it would meet the same ones after every resume.
     failure: Option<Error>,
 }
 
@@ -336,7 +336,8 @@ impl Driver {
     }
 }
 
-/// The share of a round that a batch takes, in records. A sweep fills its round, so that few partitions scan in one tick.
+/// The share of a round that a batch takes, in records. A sweep fills its round, so that few partitions scan
+/// in one tick.
 fn batch_weight(batch: &SourceBatch) -> usize {
     let sweeps = batch.records.iter().any(|record| matches!(record.op, RecordOp::Sweep));
     if sweeps { SourceReader::ROUND_RECORDS } else { batch.records.len() }

@@ -1,6 +1,8 @@
-//! Tells the catalog which labels a source maps from columns of its table, so that they belong to it (protocol rule 97).
+//! Tells the catalog which labels a source maps from columns of its table, so that they belong to it
+//! (protocol rule 97).
 //!
-//! A label reads the column of its own name unless the spec says otherwise, and only the task finds out whether the table has one.
+//! A label reads the column of its own name unless the spec says otherwise, and only the task finds out
+//! whether the table has one.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -33,7 +35,8 @@ impl Driver {
 
     /// Adds the labels whose fields the records in an envelope have had. Nothing else describes their table.
     ///
-    /// It tries until it succeeds, because a partition that does not know a label as the source's would not take it back.
+    /// It tries until it succeeds, because a partition that does not know a label as the source's would not
+    /// take it back.
     pub(super) async fn report_seen_labels(&self) {
         let map = &self.map.map;
         let Some(schema) = map.schema() else { return };

@@ -18,7 +18,8 @@ const FLUSH_RECORDS: usize = 1024;
 /// A [`Merge`] in front of the writers of its splits.
 pub(crate) struct MergeWriter {
     driver: Arc<Driver>,
-    /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held record.
+    /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held
+    /// record.
     merge: Merge<SortKey, (Offset, Option<Item>)>,
     writers: BTreeMap<SplitId, Arc<SplitWriter>>,
     /// The split of the last record that has passed.
@@ -50,8 +51,8 @@ impl MergeWriter {
         self.writers.remove(&id);
     }
 
-    /// Takes all further records of a split up to an offset. They were seen to exist at the monotonic time `seen_us`. The split is
-    /// then [`Tail::Behind`].
+    /// Takes all further records of a split up to an offset. They were seen to exist at the monotonic time
+    /// `seen_us`. The split is then [`Tail::Behind`].
     pub(crate) fn push(&mut self, id: SplitId, items: Vec<Item>, upto: Offset, seen_us: u64) {
         let map = &self.driver.map;
         let now = self.driver.grid.time_of_day();
@@ -77,8 +78,8 @@ impl MergeWriter {
         self.merge.push(id, items.into_iter().map(hold).chain(end));
     }
 
-    /// Queues the records that are due. `as_of_us` is the time at which the splits were last found [`Tail::AtEnd`]. It waits like
-    /// [`SplitWriter::send`], and is not cancel-safe.
+    /// Queues the records that are due. `as_of_us` is the time at which the splits were last found
+    /// [`Tail::AtEnd`]. It waits like [`SplitWriter::send`], and is not cancel-safe.
     pub(crate) async fn flush(&mut self, as_of_us: u64) {
         loop {
             let mut items = Vec::new();

@@ -1,7 +1,8 @@
 //! The part of a source that is the same for all systems.
 //!
-//! An adapter gets a [`SourceTask`]. It finds splits and [changes](SourceTask::change_splits) them in the catalog, and hands the
-//! records of each to a [`SplitWriter`]. Its future is dropped whenever the task has to start again, at any `await`.
+//! An adapter gets a [`SourceTask`]. It finds splits and [changes](SourceTask::change_splits) them in the
+//! catalog, and hands the records of each to a [`SplitWriter`]. Its future is dropped whenever the task has
+//! to start again, at any `await`.
 
 mod calls;
 pub(crate) mod context;
@@ -48,8 +49,8 @@ pub(crate) struct SourceTask {
 
 /// The bounds of a split's watermarks.
 pub(crate) struct Positions {
-    /// The least one among the partitions that have kept theirs. Skip to this offset, or to the first one that upstream still has,
-    /// whichever is later.
+    /// The least one among the partitions that have kept theirs. Skip to this offset, or to the first one
+    /// that upstream still has, whichever is later.
     pub(crate) kept: Offset,
     /// As [`SplitWriter::furthest`].
     pub(crate) furthest: Offset,
@@ -107,7 +108,8 @@ impl SourceTask {
         latest.unwrap_or(known).clone()
     }
 
-    /// The position that the home task has to find, and to commit by [`change_splits`](Self::change_splits), before it reads.
+    /// The position that the home task has to find, and to commit by [`change_splits`](Self::change_splits),
+    /// before it reads.
     pub(crate) fn seek(&self) -> Option<Seek> {
         self.source().seek
     }
@@ -121,15 +123,16 @@ impl SourceTask {
         here.map(|(id, split)| (*id, split.clone())).collect()
     }
 
-    /// Changes the splits and ends a seek. Drop the writer of a split before it is closed. Returns the source after the change,
-    /// which the partitions know by then.
+    /// Changes the splits and ends a seek. Drop the writer of a split before it is closed. Returns the source
+    /// after the change, which the partitions know by then.
     pub(crate) async fn change_splits(&self, change: SplitChange) -> Result<Arc<Source>> {
         let task = self.definition.entry.connector.task_on(self.grid.me());
         self.grid.propose(Command::Connector(ConnectorCommand::Splits(task, change))).await?;
         Ok(self.source())
     }
 
-    /// Starts the replay of the rows that are about to be loaded as history. It waits for [`report_filled`](Self::report_filled).
+    /// Starts the replay of the rows that are about to be loaded as history. It waits for
+    /// [`report_filled`](Self::report_filled).
     #[cfg(feature = "postgres")]
     pub(crate) async fn announce_history(&self) -> Result<()> {
         let task = self.definition.entry.connector.task_on(self.grid.me());
@@ -184,7 +187,8 @@ impl SourceTask {
         MergeWriter::new(&self.driver, idle_wait_ms * 1_000)
     }
 
-    /// Fails unless this node holds its lease. Call it before a step that would displace the task of a successor.
+    /// Fails unless this node holds its lease. Call it before a step that would displace the task of a
+    /// successor.
     pub(crate) fn require_lease(&self) -> Result<()> {
         crate::supervisor::require_lease(&self.grid)
     }

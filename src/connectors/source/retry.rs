@@ -1,4 +1,5 @@
-//! Decodes the dead letters of a source by its present spec, and writes those that undo nothing (protocol rule 100).
+//! Decodes the dead letters of a source by its present spec, and writes those that undo nothing (protocol
+//! rule 100).
 
 use std::collections::BTreeMap;
 
@@ -42,7 +43,8 @@ pub(crate) trait RetryDecoder: Send {
         false
     }
 
-    /// Whether the decoder has met deletes that the source's spec does not announce, as in the files of a sink.
+    /// Whether the decoder has met deletes that the source's spec does not announce, as in the files of a
+    /// sink.
     fn has_met_deletes(&self) -> bool {
         false
     }
@@ -194,7 +196,8 @@ impl<'a> SourceRetry<'a> {
         let own = &self.status.retries.own_writes;
         let stored = self.read(&record.key).await?;
         if self.is_current {
-            // The origin is read after the key, so that the guard notices any later change that the stream applies.
+            // The origin is read after the key, so that the guard notices any later change that the stream
+            // applies.
             record = match self.decode(letter).await?.map(|mut records| records.pop()) {
                 Ok(Some(present)) => present,
                 Ok(None) => return Ok(Outcome::Filtered),
@@ -280,7 +283,8 @@ impl<'a> SourceRetry<'a> {
     }
 }
 
-/// A source that resumes reads its last records again. Those that a retry has written may have expired by then.
+/// A source that resumes reads its last records again. Those that a retry has written may have expired by
+/// then.
 fn check_pause(source: &SourceDefinition) -> Result<()> {
     let connector = &source.entry.connector;
     let map = &source.map.map;
@@ -296,8 +300,8 @@ fn check_pause(source: &SourceDefinition) -> Result<()> {
     .hint(format!("run `embergrid connector resume {}` first", connector.name)))
 }
 
-/// The keys that a retry has written, so that it does not take its own row for a newer one when a key has several letters. Without
-/// an entry, such a letter is held.
+/// The keys that a retry has written, so that it does not take its own row for a newer one when a key has
+/// several letters. Without an entry, such a letter is held.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites(Mutex<(BTreeMap<Key, OwnWrite>, usize)>);
 
@@ -310,7 +314,8 @@ struct OwnWrite {
 }
 
 impl OwnWrites {
-    /// The row by which the letter at a place is judged: the present one, without the writes of earlier letters.
+    /// The row by which the letter at a place is judged: the present one, without the writes of earlier
+    /// letters.
     fn row_before(&self, key: &Key, place: Place, present: Option<&Record>) -> Option<Record> {
         let (writes, _) = &*self.0.lock();
         let own =

@@ -40,8 +40,9 @@ impl Item {
     }
 }
 
-/// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets `within`, which
-/// must lie above all earlier offsets, and make a reader that resumes there read the record again.
+/// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets
+/// `within`, which must lie above all earlier offsets, and make a reader that resumes there read the record
+/// again.
 #[inline]
 pub(crate) fn push_writes(
     items: &mut Vec<Item>,
@@ -65,8 +66,9 @@ pub(crate) fn push_writes(
     items.push(Item { offset: end, decoded, payload, context });
 }
 
-/// Writes the records of one split to their partitions. No method fails: if the source has to start again, the adapter's future
-/// is dropped. Keep the writer until its split is closed, so that the watermarks catch up.
+/// Writes the records of one split to their partitions. No method fails: if the source has to start again,
+/// the adapter's future is dropped. Keep the writer until its split is closed, so that the watermarks catch
+/// up.
 pub(crate) struct SplitWriter {
     driver: Arc<Driver>,
     id: SplitId,
@@ -82,7 +84,8 @@ impl SplitWriter {
         SplitWriter { driver: driver.clone(), id, start: state.reader.open(id, watermarks), furthest }
     }
 
-    /// The least watermark: the records after it are wanted. It is the start of the split, or an offset that a writer was given.
+    /// The least watermark: the records after it are wanted. It is the start of the split, or an offset that
+    /// a writer was given.
     pub(crate) fn start(&self) -> Offset {
         self.start
     }
@@ -185,15 +188,16 @@ impl Driver {
 }
 
 impl SplitWriter {
-    /// Ends a resync: every partition removes the rows that the source has put through older splits (protocol rule 98). It is a
-    /// record of this split, and needs an offset of its own.
+    /// Ends a resync: every partition removes the rows that the source has put through older splits (protocol
+    /// rule 98). It is a record of this split, and needs an offset of its own.
     #[cfg(feature = "postgres")]
     pub(crate) fn sweep(&self, offset: Offset) {
         self.driver.state.lock().reader.sweep(self.id, offset);
         self.driver.pushed.notify_one();
     }
 
-    /// Notes that the split has no further records up to an offset: transaction markers, changes of other tables, blank lines.
+    /// Notes that the split has no further records up to an offset: transaction markers, changes of other
+    /// tables, blank lines.
     pub(crate) fn advance(&self, to: Offset) {
         self.driver.state.lock().reader.advance(self.id, to);
     }
@@ -213,7 +217,8 @@ impl SplitWriter {
         self.committed(Offset::new(u64::MAX)).await;
     }
 
-    /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new task reads up to it again.
+    /// Waits until the watermarks of all partitions have reached an offset that was given, so that no new
+    /// task reads up to it again.
     #[cfg(feature = "postgres")]
     pub(crate) async fn settle(&self, upto: Offset) {
         self.committed(upto).await;
@@ -224,7 +229,8 @@ impl SplitWriter {
             .await;
     }
 
-    /// The offset up to which upstream may drop the records, about a minute after they are committed (protocol rule 74).
+    /// The offset up to which upstream may drop the records, about a minute after they are committed
+    /// (protocol rule 74).
     pub(crate) fn released(&self) -> Option<Offset> {
         self.driver.state.lock().reader.released(self.id)
     }

@@ -33,8 +33,8 @@ async fn soon<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(HANGS, event).await.expect("something hangs")
 }
 
-/// The secret of the test that runs on this thread. A node may get the port of another test's stopped node, whose peers still dial it.
-/// With one secret for all tests, it would join their cluster.
+/// The secret of the test that runs on this thread. A node may get the port of another test's stopped node,
+/// whose peers still dial it. With one secret for all tests, it would join their cluster.
 fn secret() -> Vec<u8> {
     format!("the secret of {:?}", std::thread::current().id()).into_bytes()
 }

@@ -7,7 +7,8 @@ use crate::catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutComma
 use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
 use embergrid_base::types::{Error, Result};
 
-/// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores it reads.
+/// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
+/// it reads.
 pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
     let compiled =
         catalog.bindings_of(map.id).filter_map(|binding| compile_one(catalog, binding).transpose());
@@ -56,7 +57,8 @@ fn needs_same_vectors(command: &Command) -> bool {
     }
 }
 
-/// Whether a full revision log refuses the revisions of a command. A rollback is urgent, and cannot be repeated.
+/// Whether a full revision log refuses the revisions of a command. A rollback is urgent, and cannot be
+/// repeated.
 fn needs_room(command: &Command) -> bool {
     match command {
         Command::Apply(set) => !set.force,
@@ -68,15 +70,16 @@ fn needs_room(command: &Command) -> bool {
     }
 }
 
-/// A copy of the catalog in which `source` is the stable revision of a binding. It fails as a shadow of it would.
+/// A copy of the catalog in which `source` is the stable revision of a binding. It fails as a shadow of it
+/// would.
 pub fn preview(catalog: &Catalog, name: &str, source: &CandidateSource) -> Result<Catalog> {
     let stable = catalog.binding(name)?;
     let after = catalog.with_promoted(stable, &catalog.clone().define_candidate(stable, source)?);
     check_changed(catalog, &after).map(|()| after)
 }
 
-/// Compiles the bindings of `after` that may not compile as in `catalog`. Features and conditions also depend on the other bindings
-/// of their map, whose scores they read.
+/// Compiles the bindings of `after` that may not compile as in `catalog`. Features and conditions also depend
+/// on the other bindings of their map, whose scores they read.
 fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
     for name in BTreeSet::from_iter(after.bindings().map(|binding| &binding.spec.map)) {
         let map = after.map(name)?;

@@ -35,8 +35,9 @@ enum Selected {
 }
 
 impl Selection<'_> {
-    /// The end of the score's range towards which `when` and the rules of these bindings select rows. Where they point to neither
-    /// or to both, it is the end that leads away from approval, or else the high one. None if the rules leave that in doubt.
+    /// The end of the score's range towards which `when` and the rules of these bindings select rows. Where
+    /// they point to neither or to both, it is the end that leads away from approval, or else the high one.
+    /// None if the rules leave that in doubt.
     pub(super) fn adverse<'b>(&self, bindings: impl IntoIterator<Item = &'b Binding>) -> Option<Adverse> {
         let decisions = Vec::from_iter(bindings.into_iter().map(|binding| self.branches(binding)));
         let joined = |of: fn(&[Branch<'_>]) -> Trend| {
@@ -53,7 +54,8 @@ impl Selection<'_> {
         }
     }
 
-    /// The branches of a binding's decision, up to the first that takes all rows. It skips invalid rules, which the `Decider` reports.
+    /// The branches of a binding's decision, up to the first that takes all rows. It skips invalid rules,
+    /// which the `Decider` reports.
     fn branches<'b>(&self, binding: &'b Binding) -> Vec<Branch<'b>> {
         let Some(decision) = &binding.spec.decision else { return Vec::new() };
         let steps = StepBudget::for_row();
@@ -86,8 +88,8 @@ fn selection_trend(branches: &[Branch<'_>]) -> Trend {
     Trend::of_branches(&Vec::from_iter(by_score.map(|branch| (branch.trend, branch.selected))))
 }
 
-/// The trend of not being approved. If no outcome is named like an approval, the last one stands in, which is too weak a sign
-/// to depart from the default.
+/// The trend of not being approved. If no outcome is named like an approval, the last one stands in, which is
+/// too weak a sign to depart from the default.
 fn severity_trend(branches: &[Branch<'_>]) -> Trend {
     let away_from = |approval: &Branch<'_>| {
         Trend::of_branches(&Vec::from_iter(

@@ -20,7 +20,8 @@ impl Compiled {
         self.score_inputs.iter().copied().find(|column| earlier.fills(*column))
     }
 
-    /// Those of a map's bindings that read its scores, directly or through others. `bindings` and the result are in topological order.
+    /// Those of a map's bindings that read its scores, directly or through others. `bindings` and the result
+    /// are in topological order.
     pub fn later_among<'a>(&self, bindings: &'a [Arc<Compiled>]) -> Vec<&'a Arc<Compiled>> {
         let mut later: Vec<&Arc<Compiled>> = Vec::new();
         for binding in bindings {
@@ -31,7 +32,8 @@ impl Compiled {
         later
     }
 
-    /// The refusal of a row that lacks an earlier score. Neither `coalesce` nor the model's missing value stands in for one.
+    /// The refusal of a row that lacks an earlier score. Neither `coalesce` nor the model's missing value
+    /// stands in for one.
     pub(super) fn chain_refusal(&self, row: RowRef<'_>) -> Option<Error> {
         let column = self.score_inputs.iter().find(|column| row.is_null(**column))?;
         let name = &row.schema().columns()[*column].name;
@@ -43,7 +45,8 @@ impl Compiled {
 /// Sorts the compiled bindings of a map topologically (Kahn's algorithm): by stage, and then by id.
 ///
 /// # Errors
-/// `invalid` or `conflict` if a feature reads a score that would not be there in time, or if the bindings form a cycle.
+/// `invalid` or `conflict` if a feature reads a score that would not be there in time, or if the bindings
+/// form a cycle.
 pub(super) fn in_stages(
     catalog: &Catalog,
     map: &Map,

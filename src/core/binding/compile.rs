@@ -26,8 +26,8 @@ pub fn compile(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Com
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 
-/// Compiles a revision to explain the rows that it has scored. They keep their inputs, so it may read columns that have since been
-/// retired or made labels.
+/// Compiles a revision to explain the rows that it has scored. They keep their inputs, so it may read columns
+/// that have since been retired or made labels.
 pub fn compile_to_explain(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
     compile_binding(binding, map, model, Purpose::Explain)
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
@@ -120,8 +120,8 @@ fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> 
     Ok(())
 }
 
-/// Refuses labels, which a binding would see only in training, and retired columns, which are null for ever. `active` is
-/// [`Map::active_columns`].
+/// Refuses labels, which a binding would see only in training, and retired columns, which are null for ever.
+/// `active` is [`Map::active_columns`].
 pub(super) fn check_readable(map: &Map, schema: &Schema, active: &BTreeSet<String>, at: usize) -> Result<()> {
     map.enrichment.check_not_label(schema, at)?;
     let Column { name, is_derived, .. } = &schema.columns()[at];

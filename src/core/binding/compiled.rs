@@ -29,7 +29,8 @@ pub struct Compiled {
     pub model: ModelKey,
     /// Whether a write waits for its score.
     pub mode: Mode,
-    /// The scoring deadline: the time that a write allows for its score after the earlier ones, in microseconds.
+    /// The scoring deadline: the time that a write allows for its score after the earlier ones, in
+    /// microseconds.
     pub deadline_us: u64,
     /// The treatment of a write whose score is late.
     pub on_deadline: OnDeadline,
@@ -86,8 +87,8 @@ pub struct OutputPlan {
     pub output: usize,
     /// The index of the element in a row of that output; of a vector, the first.
     pub element: usize,
-    /// Whether the column holds one minus the element: the other class of a binary classifier. A vector then has both
-    /// classes: the complement, and the element.
+    /// Whether the column holds one minus the element: the other class of a binary classifier. A vector then
+    /// has both classes: the complement, and the element.
     pub is_complement: bool,
 }
 

@@ -32,7 +32,8 @@ pub struct Decider {
     pub decisions: Vec<Decision>,
     /// The columns that its rules read, without scores, in ascending order.
     pub inputs: Vec<usize>,
-    /// The score columns that its rules read, in ascending order. In a view also [those behind them](Self::with_earlier_scores).
+    /// The score columns that its rules read, in ascending order. In a view also
+    /// [those behind them](Self::with_earlier_scores).
     pub scores: Vec<usize>,
     /// The columns that only other revisions of its rules read, with the first and the last of these.
     former_inputs: Vec<(usize, RangeInclusive<u32>)>,
@@ -55,15 +56,15 @@ impl Decider {
     /// Compiles the rules of a binding of `catalog`; none if it has none.
     ///
     /// # Errors
-    /// `invalid` or `conflict` if a column of the decision is not text, or a rule is no condition or reads what is not known
-    /// when the row is written.
+    /// `invalid` or `conflict` if a column of the decision is not text, or a rule is no condition or reads
+    /// what is not known when the row is written.
     pub fn compile(catalog: &Catalog, binding: &Binding) -> Result<Option<Decider>> {
         let compiled = binding.spec.decision.as_ref().map(|spec| compile(catalog, binding, spec));
         compiled.transpose().map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
     }
 
-    /// Adds the scores from which those of its rules are computed: a decision rests on the whole chain (protocol rule 102).
-    /// `bindings` are those of its map, in topological order.
+    /// Adds the scores from which those of its rules are computed: a decision rests on the whole chain
+    /// (protocol rule 102). `bindings` are those of its map, in topological order.
     #[must_use]
     pub fn with_earlier_scores(mut self, bindings: &[Arc<Compiled>]) -> Self {
         for binding in bindings.iter().rev() {
@@ -83,8 +84,8 @@ impl Decider {
         machine.scalar(index, 0).as_i64().expect("every exit of the rules sets an index") as usize
     }
 
-    /// The columns whose being missing can have led to the decision with this index: those of the rule that has fallen back, and
-    /// those of the evaluated rules that call `MISSING`.
+    /// The columns whose being missing can have led to the decision with this index: those of the rule that
+    /// has fallen back, and those of the evaluated rules that call `MISSING`.
     pub fn causes(&self, decision: usize) -> impl Iterator<Item = usize> {
         let evaluated = self.conditions.iter().enumerate().take(decision / 2 + 1);
         evaluated
@@ -92,7 +93,8 @@ impl Decider {
             .flat_map(|(_, rule)| rule.columns())
     }
 
-    /// Its [`inputs`](Self::inputs), and those of the revision that has decided a stored row. Without a rule column, any may have.
+    /// Its [`inputs`](Self::inputs), and those of the revision that has decided a stored row. Without a rule
+    /// column, any may have.
     pub fn inputs_for(&self, row: RowRef<'_>) -> impl Iterator<Item = usize> {
         let has_decided = move |revisions: &RangeInclusive<u32>| {
             !row.is_null(self.column)
@@ -208,7 +210,8 @@ pub(super) fn text_column(schema: &Schema, name: &str) -> Result<usize> {
     }
 }
 
-/// Parses a condition over the values that a row has when it is served. `check_score` refuses score columns by name.
+/// Parses a condition over the values that a row has when it is served. `check_score` refuses score columns
+/// by name.
 pub(super) fn condition(
     map: &Map,
     schema: &Schema,

@@ -35,8 +35,8 @@ impl Compiled {
         self.features().map(|feature| numbers.by_ref().take(feature.width()).sum()).collect()
     }
 
-    /// Appends a row to `out` that mixes other rows: `source` gives the batch and the row that each feature comes from. All batches
-    /// must be for this binding's model.
+    /// Appends a row to `out` that mixes other rows: `source` gives the batch and the row that each feature
+    /// comes from. All batches must be for this binding's model.
     pub fn mix<'a>(&self, source: impl Fn(usize) -> (&'a Features, usize), out: &mut Features) {
         let mut indices = 0..;
         for (input, (plan, matrix)) in self.inputs.iter().zip(&mut out.inputs).enumerate() {
@@ -58,7 +58,8 @@ impl Compiled {
 }
 
 impl Source {
-    /// Converts its value in a row, as it is before categories are encoded and nulls replaced. None if its expression fails.
+    /// Converts its value in a row, as it is before categories are encoded and nulls replaced. None if its
+    /// expression fails.
     pub(super) fn read<T>(
         &self,
         row: &RowRef<'_>,
@@ -76,7 +77,8 @@ impl Source {
     }
 }
 
-/// Finds the score in this column and its binding or, by default, the only score of these bindings that is a float.
+/// Finds the score in this column and its binding or, by default, the only score of these bindings that is a
+/// float.
 pub fn explained_column<'a>(
     bindings: impl IntoIterator<Item = &'a Compiled>,
     schema: &Schema,
@@ -106,7 +108,8 @@ impl OutputPlan {
     /// Checks that this score of a version can be explained, as far as the catalog tells.
     ///
     /// # Errors
-    /// `invalid` for a class, for a model of texts or images, and for a version that has neither reference rows nor the covers that TreeSHAP needs.
+    /// `invalid` for a class, for a model of texts or images, and for a version that has neither reference
+    /// rows nor the covers that TreeSHAP needs.
     pub fn check_explainable(&self, model: &ModelVersion) -> Result<()> {
         let name = format!("{}@{}", model.name, model.version);
         if let Rewrite::Inputs(_) = model.rewrite {
@@ -120,8 +123,8 @@ impl OutputPlan {
         if model.has_tree_shap || model.reference.is_some() { Ok(()) } else { Err(lacks_reference(model)) }
     }
 
-    /// The score of a version that `output` names, as in a binding file. The default is its only score; with two classes, that is the
-    /// probability of the [positive](positive_class) one.
+    /// The score of a version that `output` names, as in a binding file. The default is its only score; with
+    /// two classes, that is the probability of the [positive](positive_class) one.
     pub fn explained(model: &ModelVersion, output: Option<&str>) -> Result<OutputPlan> {
         let quantity =
             output.map_or_else(|| only(&default_scores(model)), |text| Quantity::select(text, model))?;

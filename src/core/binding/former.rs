@@ -60,7 +60,8 @@ impl Compiled {
         self.id == id || self.former(id).is_some()
     }
 
-    /// Whether both own the same stored scores, and know the same inputs of them. A canary adds its own without a new revision.
+    /// Whether both own the same stored scores, and know the same inputs of them. A canary adds its own
+    /// without a new revision.
     pub(crate) fn owns_like(&self, other: &Compiled) -> bool {
         self.former == other.former && self.reads == other.reads
     }

@@ -1,4 +1,5 @@
-//! Feature extraction, on the path of every scored write. It fills the inputs of a batch one feature at a time.
+//! Feature extraction, on the path of every scored write. It fills the inputs of a batch one feature at a
+//! time.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +24,11 @@ use embergrid_base::{
 const MIN_VECTOR_ROWS: usize = 3;
 
 impl Compiled {
-    /// Appends the features of rows to a batch. Returns the errors of those that are left out, by their index in `rows`.
+    /// Appends the features of rows to a batch. Returns the errors of those that are left out, by their index
+    /// in `rows`.
     ///
-    /// The rows must be read through the schema that the binding was compiled for, whatever schema they were written under.
+    /// The rows must be read through the schema that the binding was compiled for, whatever schema they were
+    /// written under.
     pub fn gather_all(
         &self,
         rows: &[(RowRef<'_>, KeyRef<'_>)],
@@ -296,8 +299,8 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         }
     }
 
-    /// The refusal of a vector with NaN. In a sequence NaN stands for null, so an input that takes nulls takes it. Without a binding,
-    /// any vector may be a copy of a sequence.
+    /// The refusal of a vector with NaN. In a sequence NaN stands for null, so an input that takes nulls
+    /// takes it. Without a binding, any vector may be a copy of a sequence.
     #[cold]
     fn nan_in_vector(&self, feature: &FeaturePlan) -> Option<Error> {
         let is_sequence = |at| self.binding.sequences.contains(&at);
@@ -347,7 +350,8 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     }
 }
 
-/// Casts a primitive column into every `width`-th element. Returns the lanes that it leaves out, whose values are null or NaN.
+/// Casts a primitive column into every `width`-th element. Returns the lanes that it leaves out, whose values
+/// are null or NaN.
 #[inline(always)]
 fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> LaneMask {
     let mut unusual = LaneMask::default();

@@ -2,8 +2,8 @@
 //!
 //! A binding scores the rows of a map with a model. [`compile`] resolves the names in a binding file to
 //! positions, once: the column or expression for each element of the model's inputs, and the output element
-//! for each score column. [`Compiled::gather_all`] appends the features of rows to a batch
-//! ([`Features`]) without any look-up by name. The results are [`Scores`]. A [`Decider`] has the binding's rules.
+//! for each score column. [`Compiled::gather_all`] appends the features of rows to a batch ([`Features`])
+//! without any look-up by name. The results are [`Scores`]. A [`Decider`] has the binding's rules.
 
 mod admit;
 mod adverse;

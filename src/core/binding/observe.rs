@@ -1,7 +1,7 @@
 //! Features and scores as drift monitoring sees them.
 //!
-//! The values are read before nulls are replaced and categories encoded. In a model's input, an unseen category may look like null,
-//! and a row that the model refuses does not appear at all.
+//! The values are read before nulls are replaced and categories encoded. In a model's input, an unseen
+//! category may look like null, and a row that the model refuses does not appear at all.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,8 @@ const MAX_CATEGORY_CHARS: usize = 64;
 pub enum Observation {
     /// Null, NaN, or the result of an expression or a model that failed.
     Null,
-    /// A number, the Euclidean norm of a vector, or the bytes of an image. In 32 bits, 0.1 is the same from a file and from any column.
+    /// A number, the Euclidean norm of a vector, or the bytes of an image. In 32 bits, 0.1 is the same from a
+    /// file and from any column.
     Number(f32),
     /// A text, a value that the model knows by a code, or a predicted class.
     Category(String),
@@ -46,8 +47,8 @@ impl From<&Score> for Observation {
 }
 
 impl Compiled {
-    /// The features of a row in the model's order, and then its `scores` in the order of [`Compiled::outputs`]. `scores` is empty if
-    /// the model refused the row.
+    /// The features of a row in the model's order, and then its `scores` in the order of
+    /// [`Compiled::outputs`]. `scores` is empty if the model refused the row.
     pub fn observe(&self, row: &RowRef<'_>, key: &Key, scores: &[Score]) -> Vec<Observation> {
         let steps = &StepBudget::for_row();
         let features = self.inputs.iter().flat_map(|input| {

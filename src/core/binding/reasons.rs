@@ -1,4 +1,5 @@
-//! The `[reasons]` of a binding, compiled: which rows are explained, and how contributions become reason codes.
+//! The `[reasons]` of a binding, compiled: which rows are explained, and how contributions become reason
+//! codes.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +70,8 @@ impl ReasonsPlan {
         })
     }
 
-    /// Whether a row gets reasons. It does if the condition fails, as on a division by zero: an alert may wait for them.
+    /// Whether a row gets reasons. It does if the condition fails, as on a division by zero: an alert may
+    /// wait for them.
     pub fn selects(&self, row: &Source<'_>) -> bool {
         matches!(self.when.test(row), Ok(Some(true)) | Err(_))
     }
@@ -90,7 +92,8 @@ impl ReasonsPlan {
     }
 }
 
-/// Refuses a `when` that reads a score column which is not yet filled when the binding's own score is stored: it would select no row.
+/// Refuses a `when` that reads a score column which is not yet filled when the binding's own score is stored:
+/// it would select no row.
 pub(super) fn check_selection(catalog: &Catalog, binding: &Binding) -> Result<()> {
     let map = catalog.map(&binding.spec.map)?;
     let Some((spec, schema)) = binding.spec.reasons.as_ref().zip(map.schema()) else { return Ok(()) };
@@ -111,7 +114,8 @@ pub(super) fn check_selection(catalog: &Catalog, binding: &Binding) -> Result<()
         .map_err(|error| error.within(format_args!("binding `{}`: [reasons]: when", binding.name)))
 }
 
-/// Requires `adverse`, unless the plan has inferred it, and the other bindings whose decisions `when` reads agree.
+/// Requires `adverse`, unless the plan has inferred it, and the other bindings whose decisions `when` reads
+/// agree.
 pub(super) fn check_adverse(catalog: &Catalog, binding: &Binding) -> Result<()> {
     if binding.spec.reasons.as_ref().is_none_or(|spec| spec.adverse.is_some()) {
         return Ok(());
@@ -135,7 +139,8 @@ pub(super) fn check_adverse(catalog: &Catalog, binding: &Binding) -> Result<()> 
     .hint("add `adverse = \"high\"` for the features that raise the score, or `adverse = \"low\"` for those that lower it"))
 }
 
-/// A sentence for the report of an apply: which end of its score a binding's reasons explain. None without reasons.
+/// A sentence for the report of an apply: which end of its score a binding's reasons explain. None without
+/// reasons.
 pub fn describe_reasons(catalog: &Catalog, binding: &Binding) -> Result<Option<String>> {
     if binding.spec.reasons.is_none() {
         return Ok(None);

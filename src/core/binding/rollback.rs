@@ -42,7 +42,8 @@ pub fn lost_rollbacks<'a>(before: &'a Catalog, after: &'a Catalog) -> impl Itera
     })
 }
 
-/// One sentence for each rollback that the deletion of a binding ends: its own, and those to rules that read its scores.
+/// One sentence for each rollback that the deletion of a binding ends: its own, and those to rules that read
+/// its scores.
 pub fn rollbacks_lost_by_deletion(catalog: &Catalog, name: &str) -> Result<Vec<String>> {
     let mut after = catalog.clone();
     after.apply(&Command::delete(BindingSpec::KIND, name))?;

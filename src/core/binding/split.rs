@@ -32,7 +32,8 @@ impl TrafficSplit {
     /// The split of a candidate of this map; none in shadow.
     ///
     /// # Errors
-    /// `invalid` or `not_found` if its column is not the key, or a written column of texts or integers that is no label.
+    /// `invalid` or `not_found` if its column is not the key, or a written column of texts or integers that
+    /// is no label.
     pub fn compile(candidate: &Candidate, map: &Map) -> Result<Option<TrafficSplit>> {
         let entity = candidate.by.as_deref().map_or(Ok(Entity::Affinity), |name| entity(map, name));
         let entity = entity.map_err(|error| error.within("the entity of the canary"))?;

@@ -22,8 +22,9 @@ use embergrid_base::{
 const UNBOUND: BindingId = BindingId(0);
 
 impl Compiled {
-    /// Plans to read each feature from the column of its name. The scores of a row are all elements of all outputs, in the
-    /// model's order, with integers as `i64`. NaN passes if the model takes missing numbers everywhere.
+    /// Plans to read each feature from the column of its name. The scores of a row are all elements of all
+    /// outputs, in the model's order, with integers as `i64`. NaN passes if the model takes missing numbers
+    /// everywhere.
     ///
     /// Errors: a feature without a column, or with one of the wrong type.
     pub fn unbound(schema: &Schema, model: &ModelVersion) -> Result<Compiled> {
@@ -31,7 +32,8 @@ impl Compiled {
         Ok(Compiled::without_binding(schema, model, inputs.collect::<Result<_>>()?, OutputPlan::all(model)))
     }
 
-    /// Plans a call of `predict`. `features` has an expression over `schema` for each feature, in the model's order.
+    /// Plans a call of `predict`. `features` has an expression over `schema` for each feature, in the model's
+    /// order.
     ///
     /// Errors: a feature of the wrong type or length.
     pub(crate) fn for_query(

@@ -1,4 +1,5 @@
-//! Changes after which a vector column holds the vectors of several model versions. Distances between those mean nothing.
+//! Changes after which a vector column holds the vectors of several model versions. Distances between those
+//! mean nothing.
 
 use std::fmt;
 
@@ -115,7 +116,8 @@ pub(super) fn check_unmixed(before: &Catalog, after: &Catalog) -> Result<()> {
     )))
 }
 
-/// The revisions whose scores writes store. A guarded shadow counts, because its guards advance it without a user.
+/// The revisions whose scores writes store. A guarded shadow counts, because its guards advance it without a
+/// user.
 fn serving(stable: &Binding) -> impl Iterator<Item = &Binding> {
     let candidate = stable.candidate.as_deref().filter(|it| it.percent > Percent::ZERO || it.plan.is_some());
     std::iter::once(stable).chain(candidate.map(|candidate| &*candidate.binding))

@@ -51,7 +51,8 @@ impl Backtest {
     /// Compiles a backtest, with this value for `now()`.
     ///
     /// # Errors
-    /// `not_found` for an unknown binding or model; `invalid` for options that do not fit each other or the map.
+    /// `not_found` for an unknown binding or model; `invalid` for options that do not fit each other or the
+    /// map.
     pub fn compile(catalog: &Catalog, options: &admin::Backtest, now: Timestamp) -> Result<Backtest> {
         let name = options.binding.as_str();
         let map = catalog.map(&catalog.binding(name)?.spec.map)?;
@@ -105,13 +106,15 @@ impl Backtest {
         Ok(())
     }
 
-    /// The map, the revisions and the models that its options have resolved to. All its parts must agree on them.
+    /// The map, the revisions and the models that its options have resolved to. All its parts must agree on
+    /// them.
     pub fn identity(&self) -> String {
         let sides = [&self.stable, &self.pairing.candidate].map(|side| (side.revision, side.model()));
         Json::of(&(self.filter.map(), sides)).to_string()
     }
 
-    /// The case of a stored row, unless it is left out. `summary` counts every row that satisfies the condition.
+    /// The case of a stored row, unless it is left out. `summary` counts every row that satisfies the
+    /// condition.
     ///
     /// # Errors
     /// `invalid` if the label or the condition fails on the row; `unavailable` if the row has a later schema.
@@ -281,8 +284,8 @@ fn judged_score(pairing: &Pairing, name: Option<&str>) -> Result<Option<usize>> 
         .hint(format!("set `score` to that of the positive class: {}", shown_name(&names.join(", ")))))
 }
 
-/// The revision that the options name, or else the binding's candidate, or else its stable revision. Also returns whether
-/// the rows that the binding's candidate has served have the results under test.
+/// The revision that the options name, or else the binding's candidate, or else its stable revision. Also
+/// returns whether the rows that the binding's candidate has served have the results under test.
 fn candidate(
     catalog: &Catalog,
     view: &Arc<MapView>,

@@ -1,4 +1,5 @@
-//! A bottom-k sample of the rows whose outcome changes. It does not depend on the order of arrival, so samples can be merged.
+//! A bottom-k sample of the rows whose outcome changes. It does not depend on the order of arrival, so
+//! samples can be merged.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ const MAX_ROWS: usize = 100;
 /// The changed rows whose keys have the lowest hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChangedRows {
-    /// The [erasures](crate::catalog::Map::erasures) of the map when they were compared. A later one may have erased their keys.
+    /// The [erasures](crate::catalog::Map::erasures) of the map when they were compared. A later one may have
+    /// erased their keys.
     erasures: u32,
     by_hash: BTreeMap<u64, ChangedRow>,
 }

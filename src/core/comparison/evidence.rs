@@ -11,7 +11,8 @@ use crate::expr::{Source, StepBudget};
 impl Pairing {
     /// A column that a row lacks, and without which the results of the two sides cannot be compared.
     ///
-    /// A live write that the candidate fails on or decides otherwise is evidence in any case: a canary would do the same.
+    /// A live write that the candidate fails on or decides otherwise is evidence in any case: a canary would
+    /// do the same.
     pub(super) fn lacking_input(&self, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> Option<usize> {
         let row = RowRef::trusted(&self.schema, case.record.value()).ok()?;
         let lacking = self.lacking_columns(row, KeyRef::from_packed(case.record.key()).ok()?);
@@ -28,8 +29,8 @@ impl Pairing {
         sides.flat_map(|(side, result)| inputs(side, result)).find(|column| lacking.contains(column))
     }
 
-    /// The columns whose values could not be had for a row. The scores under test are not among them, nor is a computed column that
-    /// fails or reads NaN: it would do so again.
+    /// The columns whose values could not be had for a row. The scores under test are not among them, nor is
+    /// a computed column that fails or reads NaN: it would do so again.
     fn lacking_columns(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Vec<usize> {
         let view = &self.candidate.view;
         let is_tested = |at: usize| self.candidate.models().any(|binding| binding.fills(at));

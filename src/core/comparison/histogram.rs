@@ -1,4 +1,5 @@
-//! Sparse log-linear histogram, as in HdrHistogram: it is mergeable, and its quantiles have a bounded relative error.
+//! Sparse log-linear histogram, as in HdrHistogram: it is mergeable, and its quantiles have a bounded
+//! relative error.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// Counts finite numbers by their nearest `bfloat16`, which is within 2^-8 of any normal `f32`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Histogram {
-    /// The keys are the bits of the magnitude, negated for negative numbers, so that they sort as the numbers do.
+    /// The keys are the bits of the magnitude, negated for negative numbers, so that they sort as the numbers
+    /// do.
     counts: BTreeMap<i16, u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Metrics of a binary classifier, as scikit-learn defines them, with jackknife intervals for their differences.
+//! Metrics of a binary classifier, as scikit-learn defines them, with jackknife intervals for their
+//! differences.
 
 use super::{Point, SIDES, mean, sample::GROUPS};
 use embergrid_api::report::comparison::{CalibrationBin, QualityMetric};
@@ -38,7 +39,8 @@ pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric
     NAMES.into_iter().enumerate().map(metric).collect()
 }
 
-/// Half the 95 % interval by the delete-a-group jackknife (Kott 2001); none unless every group has a replicate.
+/// Half the 95 % interval by the delete-a-group jackknife (Kott 2001); none unless every group has a
+/// replicate.
 fn margin(replicates: &[f64]) -> Option<f64> {
     let groups = f64::from(GROUPS);
     let centre = replicates.iter().sum::<f64>() / groups;
@@ -114,7 +116,8 @@ pub(super) fn are_probabilities(points: &[Point], side: usize) -> bool {
     points.iter().all(|point| (0.0..=1.0).contains(&point.scores[side]))
 }
 
-/// The reliability diagram of a side whose scores are probabilities. A score on an edge belongs to the lower bin.
+/// The reliability diagram of a side whose scores are probabilities. A score on an edge belongs to the lower
+/// bin.
 pub(super) fn calibration(points: &[Point], side: usize) -> impl Iterator<Item = CalibrationBin> {
     let edge = |bin: usize| (bin + 1) as f64 / CALIBRATION_BINS as f64;
     let mut bins = [(0, 0.0, 0.0); CALIBRATION_BINS];

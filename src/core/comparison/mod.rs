@@ -1,8 +1,9 @@
 //! PURE: paired comparison of two revisions of a binding.
 //!
-//! A [`Pairing`] names both sides: the baseline and the candidate. The runtime runs their models on the same rows, and adds the
-//! results to a [`Summary`]. Summaries add up over batches, minutes and nodes, and become one [report](Pairing::report). A shadow
-//! keeps them in a [`Timeline`]. A [`Backtest`] selects stored rows, and also keeps their scores and labels in a [`Sample`].
+//! A [`Pairing`] names both sides: the baseline and the candidate. The runtime runs their models on the same
+//! rows, and adds the results to a [`Summary`]. Summaries add up over batches, minutes and nodes, and become
+//! one [report](Pairing::report). A shadow keeps them in a [`Timeline`]. A [`Backtest`] selects stored rows,
+//! and also keeps their scores and labels in a [`Sample`].
 
 mod backtest;
 mod changed_rows;

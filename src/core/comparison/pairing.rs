@@ -60,7 +60,8 @@ impl Contender {
         Contender { binding, later, revision, deciders, view: view.clone() }
     }
 
-    /// Its model and the later ones, in the order in which they run. A candidate is judged by all the scores that it changes.
+    /// Its model and the later ones, in the order in which they run. A candidate is judged by all the scores
+    /// that it changes.
     pub fn models(&self) -> impl Iterator<Item = &Arc<Compiled>> {
         self.binding.iter().chain(&self.later)
     }
@@ -110,7 +111,8 @@ impl Pairing {
         })
     }
 
-    /// The bindings whose scores a side reads and does not compute, directly or through others, in topological order.
+    /// The bindings whose scores a side reads and does not compute, directly or through others, in
+    /// topological order.
     pub fn earlier(&self) -> Vec<&Arc<Compiled>> {
         let tested = || self.baseline.iter().chain([&self.candidate]).flat_map(|side| side.models());
         let mut earlier: Vec<&Arc<Compiled>> = Vec::new();
@@ -124,8 +126,8 @@ impl Pairing {
         earlier
     }
 
-    /// Whether an [earlier](Self::earlier) binding has to score a case first: its score is pending, as that of an `async` binding is at
-    /// every write, or an outdated vector.
+    /// Whether an [earlier](Self::earlier) binding has to score a case first: its score is pending, as that
+    /// of an `async` binding is at every write, or an outdated vector.
     pub fn awaits(&self, case: &Case, earlier: &Compiled) -> bool {
         let view = &self.candidate.view;
         view.unscored(&case.record).any(|it| it.binding.id == earlier.id && it.cause == Cause::Pending)
@@ -189,7 +191,8 @@ impl Pairing {
         }))
     }
 
-    /// The value of the summed column in a row, in millionths; 0 if it has no finite one. Integers add up in any order.
+    /// The value of the summed column in a row, in millionths; 0 if it has no finite one. Integers add up in
+    /// any order.
     pub(super) fn summand(&self, case: &Case) -> i128 {
         let value =
             self.sum.and_then(|at| Some(RowRef::trusted(&self.schema, case.record.value()).ok()?.value(at)));

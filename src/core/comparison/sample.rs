@@ -1,4 +1,5 @@
-//! Adaptive hash sampling (Wegman; Gibbons 2001) of labelled scores: the sample does not depend on the order of arrival.
+//! Adaptive hash sampling (Wegman; Gibbons 2001) of labelled scores: the sample does not depend on the order
+//! of arrival.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

@@ -8,7 +8,8 @@ const DAY_US: u64 = 24 * HOUR_US;
 /// The width of the buckets up to each age. Older ones become one.
 const TIERS: [(u64, u64); 3] = [(MINUTE_US, HOUR_US), (HOUR_US, DAY_US), (DAY_US, 30 * DAY_US)];
 
-/// The summaries of one candidate on one node, in at most 120 buckets. Times are microseconds on a monotonic clock.
+/// The summaries of one candidate on one node, in at most 120 buckets. Times are microseconds on a monotonic
+/// clock.
 #[derive(Debug, Default)]
 pub struct Timeline {
     /// Oldest first.

@@ -17,12 +17,14 @@ const ROWS: usize = 64;
 pub struct Background {
     /// A uniform sample of 1 to 64 rows.
     pub rows: Features,
-    /// By input and element: the mean of the finite values in all rows. NaN for text, and where there is none.
+    /// By input and element: the mean of the finite values in all rows. NaN for text, and where there is
+    /// none.
     pub means: Vec<Vec<f64>>,
 }
 
 impl Background {
-    /// Samples and averages rows, of which there must be at least one. Fails for a row that the model does not take.
+    /// Samples and averages rows, of which there must be at least one. Fails for a row that the model does
+    /// not take.
     pub fn of<'a>(binding: &Compiled, rows: impl Iterator<Item = (&'a Key, RowRef<'a>)>) -> Result<Self> {
         let mut features = Features::new(binding);
         let mut sample = Reservoir::new(ROWS);

@@ -40,7 +40,8 @@ struct Variable {
 }
 
 impl DriftBaseline {
-    /// Selects the histograms for a binding that was compiled for `schema`; `None` if the reference has too few rows.
+    /// Selects the histograms for a binding that was compiled for `schema`; `None` if the reference has too
+    /// few rows.
     pub fn new(
         reference: &Reference,
         binding: &Compiled,
@@ -185,7 +186,8 @@ fn prefix_sums(counts: &[f64]) -> Vec<f64> {
     [0.0].into_iter().chain(sums).collect()
 }
 
-/// The bins of the PSI. One that is empty on both sides is left out: with smoothing, it would measure the sizes of the samples.
+/// The bins of the PSI. One that is empty on both sides is left out: with smoothing, it would measure the
+/// sizes of the samples.
 fn occupied_bins(bins: &Bins, expected: &[f64], counts: &[f64]) -> Vec<DriftBin> {
     let all = bins.labels().into_iter().zip(bins.coarsen(expected)).zip(bins.coarsen(counts));
     let all = all.map(|((label, reference_rows), rows)| DriftBin { label, reference_rows, rows });

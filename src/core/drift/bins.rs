@@ -20,7 +20,8 @@ pub(super) const NULL: usize = 0;
 const MAX_REPEATED: usize = 250;
 /// The most categories that keep their bins in the PSI.
 const FREQUENT: usize = 50;
-/// The fewest rows of such a category. A rarer one is among the most frequent by chance, and its regression to the mean passes for drift.
+/// The fewest rows of such a category. A rarer one is among the most frequent by chance, and its regression
+/// to the mean passes for drift.
 const MIN_FREQUENCY: usize = 10;
 /// The most categories that are remembered. Among more, unseen ones are not told from rare ones.
 const MAX_KNOWN: usize = 10_000;
@@ -49,7 +50,8 @@ pub(super) enum Bins {
         /// See [`edges::tolerance`].
         tolerance: f32,
     },
-    /// A bin for each repeated category, then one for the rare ones, and one for those that the reference lacks.
+    /// A bin for each repeated category, then one for the rare ones, and one for those that the reference
+    /// lacks.
     Categories {
         /// Sorted.
         repeated: Vec<String>,
@@ -168,7 +170,8 @@ impl Bins {
             .collect()
     }
 
-    /// The runs of bins whose fold change is tested: each bin and, for numbers, the tails and short runs in between.
+    /// The runs of bins whose fold change is tested: each bin and, for numbers, the tails and short runs in
+    /// between.
     pub(super) fn runs(&self) -> Vec<Run> {
         let end = self.count();
         let mut runs: Vec<_> = (0..end).map(|bin| bin..bin + 1).collect();
@@ -201,8 +204,8 @@ impl Bins {
         }
     }
 
-    /// The larger count of a range when it is moved down or up by the [tolerance](edges::tolerance); none for other runs. `sums`
-    /// are the prefix sums of the counts, which are interpolated within a bin.
+    /// The larger count of a range when it is moved down or up by the [tolerance](edges::tolerance); none for
+    /// other runs. `sums` are the prefix sums of the counts, which are interpolated within a bin.
     pub(super) fn shifted_count(&self, run: &Range<usize>, sums: &[f64]) -> Option<f64> {
         let Bins::Quantiles { edges, tolerance, .. } = self else { return None };
         let up_to = |number: f32| {
@@ -242,7 +245,8 @@ impl Bins {
         named.unwrap_or_else(|| "other".to_owned())
     }
 
-    /// The Kolmogorov-Smirnov statistic of the values that are not null; `None` for categories, which have no order.
+    /// The Kolmogorov-Smirnov statistic of the values that are not null; `None` for categories, which have no
+    /// order.
     pub(super) fn ks(&self, reference: &[f64], counts: &[f64]) -> Option<f64> {
         match self {
             Bins::Quantiles { .. } => kolmogorov_smirnov(reference.get(NULL + 1..)?, counts.get(NULL + 1..)?),

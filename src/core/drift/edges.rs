@@ -22,7 +22,8 @@ pub(super) fn is_discrete(sorted: &[f32]) -> bool {
     sorted.chunk_by(|a, b| a == b).nth(MAX_REPEATED).is_none()
 }
 
-/// The shift of all numbers that is no rare event, though it empties one tail and fills the other: ages grow every day.
+/// The shift of all numbers that is no rare event, though it empties one tail and fills the other: ages grow
+/// every day.
 pub(super) fn tolerance(sorted: &[f32]) -> f32 {
     if is_discrete(sorted) {
         return 0.0;
@@ -60,10 +61,11 @@ pub(super) fn fine(sorted: &[f32]) -> Vec<f32> {
     edges
 }
 
-/// The distinct quantiles that cut sorted numbers into `parts`, by the inverse of the empirical distribution function.
+/// The distinct quantiles that cut sorted numbers into `parts`, by the inverse of the empirical distribution
+/// function.
 ///
-/// A quantile that occurs `ties` times or more gets a bin of its own. Otherwise a flag that is 1 in 95 % of the rows would have all
-/// its deciles at 1, and could turn 0 unnoticed.
+/// A quantile that occurs `ties` times or more gets a bin of its own. Otherwise a flag that is 1 in 95 % of
+/// the rows would have all its deciles at 1, and could turn 0 unnoticed.
 fn quantiles(sorted: &[f32], parts: usize, ties: usize) -> Vec<f32> {
     let quantiles =
         (1..parts).filter_map(|part| sorted.get((part * sorted.len()).div_ceil(parts).checked_sub(1)?));

@@ -1,17 +1,20 @@
 //! Fold change: the ratio of a share to its reference, or the inverse, if the change is significant.
 //!
-//! The PSI weights a bin by its share, and so misses rare events: 0.5 % that become 5 % give 0.1. Their fold change is 10.
+//! The PSI weights a bin by its share, and so misses rare events: 0.5 % that become 5 % give 0.1. Their fold
+//! change is 10.
 
 use super::statistics::SMOOTHING;
 
 /// The significance level for one variable. Each of its tests gets a part (Bonferroni).
 const SIGNIFICANCE: f64 = 1e-4;
-/// The least change of an outcome, a rule, a label or a discrete value, in rows of the window. Rows are not independent: one busy
-/// entity fills a rare bin. The bursts are chosen so that the demo's payments raise no alert.
+/// The least change of an outcome, a rule, a label or a discrete value, in rows of the window. Rows are not
+/// independent: one busy entity fills a rare bin. The bursts are chosen so that the demo's payments raise no
+/// alert.
 pub(super) const BURST_ROWS: f64 = 20.0;
 /// The same for a range of scores, which one attack fills.
 pub(super) const SCORE_BURST_ROWS: f64 = 30.0;
-/// The same for a range of a feature: a sum or maximum over a window stays extreme for all later rows of its entity.
+/// The same for a range of a feature: a sum or maximum over a window stays extreme for all later rows of its
+/// entity.
 pub(super) const RANGE_BURST_ROWS: f64 = 100.0;
 /// The least change as a share, which applies instead where that is fewer rows.
 const BURST_SHARE: f64 = 0.004;
@@ -36,10 +39,11 @@ impl Proportion {
     }
 }
 
-/// The larger share divided by the smaller, which has at least half a row; 1 if chance or a burst explains the difference.
+/// The larger share divided by the smaller, which has at least half a row; 1 if chance or a burst explains
+/// the difference.
 ///
-/// The test, one of `tests`, is the G-test of the 2 x 2 table. Its p-value is taken as `exp(-G / 2)`, the Chernoff bound, because
-/// the chi-squared approximation is too low for small counts.
+/// The test, one of `tests`, is the G-test of the 2 x 2 table. Its p-value is taken as `exp(-G / 2)`, the
+/// Chernoff bound, because the chi-squared approximation is too low for small counts.
 pub(super) fn fold_change(reference: Proportion, present: Proportion, tests: usize, burst_rows: f64) -> f64 {
     let (low, high) =
         if reference.share() < present.share() { (reference, present) } else { (present, reference) };

@@ -1,10 +1,11 @@
 //! PURE: data drift, the distance between the rows that a model scores and its reference data.
 //!
-//! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`] selects those of one
-//! binding, and counts other rows in the same bins. The counts are a [`DriftSummary`]. Summaries add up, over the hours that a node
-//! keeps ([`Windows`]) and over the nodes.
+//! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`]
+//! selects those of one binding, and counts other rows in the same bins. The counts are a [`DriftSummary`].
+//! Summaries add up, over the hours that a node keeps ([`Windows`]) and over the nodes.
 //!
-//! Outcomes, rules and labels need no model and no sample: a [`SharePlan`] counts and compares them, and [`ShareWindows`] keeps them.
+//! Outcomes, rules and labels need no model and no sample: a [`SharePlan`] counts and compares them, and
+//! [`ShareWindows`] keeps them.
 
 mod background;
 mod baseline;

@@ -1,13 +1,14 @@
-//! Raking, or iterative proportional fitting (Deming and Stephan, Ann. Math. Statist. 11, 1940): weights the rows of a reference
-//! so that some features are distributed as in a window. The scores of a Sunday are then compared with those of Sundays.
+//! Raking, or iterative proportional fitting (Deming and Stephan, Ann. Math. Statist. 11, 1940): weights the
+//! rows of a reference so that some features are distributed as in a window. The scores of a Sunday are then
+//! compared with those of Sundays.
 
 use super::reference::ReferenceHistogram;
 
 /// Independent or nested features, such as hour, weekday and weekend, need only one round.
 const ROUNDS: usize = 4;
 
-/// A weight for each row of the reference, given the histogram of each feature and the window's counts in its bins; none
-/// without features. The weights add up to their effective sample size (Kish 1965).
+/// A weight for each row of the reference, given the histogram of each feature and the window's counts in its
+/// bins; none without features. The weights add up to their effective sample size (Kish 1965).
 pub(super) fn weights(margins: &[(&ReferenceHistogram, &[f64])]) -> Option<Vec<f64>> {
     let mut weights = vec![1.0; margins.first()?.0.row_bins.len()];
     for (reference, window) in margins.iter().cycle().take(ROUNDS * margins.len()) {
@@ -21,7 +22,8 @@ pub(super) fn weights(margins: &[(&ReferenceHistogram, &[f64])]) -> Option<Vec<f
     Some(weights.into_iter().map(|weight| weight * scale).collect())
 }
 
-/// The factor for each bin that turns the reference's counts into the window's. The nearest bin stands in for an empty one.
+/// The factor for each bin that turns the reference's counts into the window's. The nearest bin stands in for
+/// an empty one.
 fn factors(reference: &[f64], window: &[f64]) -> Vec<f64> {
     let mut factors = vec![0.0; reference.len()];
     for (bin, rows) in window.iter().enumerate().filter(|(_, rows)| **rows > 0.0) {

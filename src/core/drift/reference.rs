@@ -1,4 +1,5 @@
-//! Reference data: the distributions that a model version is expected to meet. It is stored as a blob beside the model's file.
+//! Reference data: the distributions that a model version is expected to meet. It is stored as a blob beside
+//! the model's file.
 
 use std::sync::Arc;
 
@@ -57,7 +58,8 @@ impl ReferenceHistogram {
 }
 
 impl Reference {
-    /// The scores that a reference covers: whatever a binding may store, among the first 256 elements of the outputs.
+    /// The scores that a reference covers: whatever a binding may store, among the first 256 elements of the
+    /// outputs.
     pub fn outputs_of(model: &ModelVersion) -> Vec<OutputPlan> {
         let with_complement = |plan: OutputPlan| {
             let negative_class = model.outputs[plan.output].negative_class.as_ref();

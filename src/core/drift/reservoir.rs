@@ -1,5 +1,5 @@
-//! Reservoir sampling (Vitter 1985, algorithm R). A hash of an item's index replaces the random number, so the same stream always
-//! gives the same sample.
+//! Reservoir sampling (Vitter 1985, algorithm R). A hash of an item's index replaces the random number, so
+//! the same stream always gives the same sample.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,7 +23,8 @@ impl<T> Reservoir<T> {
         (drawn < capacity as u128).then_some(drawn as usize)
     }
 
-    /// Offers the item at `index` in the stream. Returns the item that is left out: this one, or the one that it replaces.
+    /// Offers the item at `index` in the stream. Returns the item that is left out: this one, or the one that
+    /// it replaces.
     pub fn offer(&mut self, index: u64, item: T) -> Option<T> {
         if !self.is_full() {
             self.items.push(item);
@@ -35,7 +36,8 @@ impl<T> Reservoir<T> {
         }
     }
 
-    /// Evicts a random item, and lowers the capacity to the number of the others. None if fewer than `least` would stay.
+    /// Evicts a random item, and lowers the capacity to the number of the others. None if fewer than `least`
+    /// would stay.
     pub fn shrink(&mut self, least: usize) -> Option<T> {
         self.capacity = self.items.len().checked_sub(1).filter(|rest| *rest >= least)?;
         Some(self.items.swap_remove(Self::slot(self.capacity as u64, self.items.len())?))

@@ -1,5 +1,5 @@
-//! Sliding windows over a node's summaries: a day for distributions, so that night is no drift, and the newest rows for nulls, so
-//! that a broken column shows soon.
+//! Sliding windows over a node's summaries: a day for distributions, so that night is no drift, and the
+//! newest rows for nulls, so that a broken column shows soon.
 
 use std::collections::BTreeMap;
 

@@ -1,25 +1,27 @@
 //! PURE: the subscriber's end of a subscription, which merges the feeds of all partitions (protocol rule 26).
 //!
-//! A subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary, turns the deliveries
-//! of the [feeds](crate::feed) into [`Notice`]s, and returns their credits. If a part ends, because its primary has moved or the
-//! connection has broken, it is opened again after the last position that has arrived. The subscriber notices only a pause.
+//! A subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary,
+//! turns the deliveries of the [feeds](crate::feed) into [`Notice`]s, and returns their credits. If a part
+//! ends, because its primary has moved or the connection has broken, it is opened again after the last
+//! position that has arrived. The subscriber notices only a pause.
 //!
-//! The end of a part may itself be lost, so nothing relies on hearing of it. Every primary names the parts that it serves in a
-//! heartbeat, and a [`Watchdog`] counts the checks at which a part has not been heard. A silent part is opened again, and one
-//! that stays silent is reported to the subscriber.
+//! The end of a part may itself be lost, so nothing relies on hearing of it. Every primary names the parts
+//! that it serves in a heartbeat, and a [`Watchdog`] counts the checks at which a part has not been heard. A
+//! silent part is opened again, and one that stays silent is reported to the subscriber.
 //!
-//! A subscription without snapshot rows must not miss a write that its subscriber makes after subscribing. Each part begins where
-//! the log ends when the primary opens it, so the subscriber is answered only once [`FanIn::has_begun`]. A part without a
-//! primary, or whose first attempt fails, begins at the time of the subscription instead. That is the second choice, because it is
-//! only as exact as the clocks of the nodes.
+//! A subscription without snapshot rows must not miss a write that its subscriber makes after subscribing.
+//! Each part begins where the log ends when the primary opens it, so the subscriber is answered only once
+//! [`FanIn::has_begun`]. A part without a primary, or whose first attempt fails, begins at the time of the
+//! subscription instead. That is the second choice, because it is only as exact as the clocks of the nodes.
 //!
-//! The caller carries requests and deliveries. It must keep their order for each node, and after losing one it must lose all
-//! later ones that belong to the same attempts.
+//! The caller carries requests and deliveries. It must keep their order for each node, and after losing one
+//! it must lose all later ones that belong to the same attempts.
 //!
 //! Architecture invariants:
-//! - A position advances only by a delivery from the node at which its part is open, after that node has confirmed the
-//!   latest attempt.
-//! - In an idle subscription, the work for a heartbeat and for a check does not depend on the number of parts.
+//! - A position advances only by a delivery from the node at which its part is open, after that node has
+//!   confirmed the latest attempt.
+//! - In an idle subscription, the work for a heartbeat and for a check does not depend on the number of
+//!   parts.
 
 mod loans;
 mod part;
@@ -61,8 +63,8 @@ pub enum Input {
     Disconnected(NodeId, Error),
     /// The interval between two heartbeats has passed.
     ///
-    /// A check must queue behind the deliveries that have arrived, and at most one may be queued. A subscriber that reads
-    /// slowly then does not take its own backlog for silence.
+    /// A check must queue behind the deliveries that have arrived, and at most one may be queued. A
+    /// subscriber that reads slowly then does not take its own backlog for silence.
     Check,
 }
 
@@ -101,7 +103,8 @@ pub enum Notice {
         /// The affected partition.
         partition: PartitionId,
     },
-    /// This partition has not been readable for several seconds. The notice repeats until it is. Its events then follow.
+    /// This partition has not been readable for several seconds. The notice repeats until it is. Its events
+    /// then follow.
     Unavailable {
         /// The affected partition.
         partition: PartitionId,
@@ -110,15 +113,16 @@ pub enum Notice {
 
 /// The state of one subscription in all partitions: see the [module](self).
 ///
-/// The positions include the notices that have yet to be taken. Once the subscription [has begun](FanIn::has_begun), take all
-/// notices before the next input.
+/// The positions include the notices that have yet to be taken. Once the subscription
+/// [has begun](FanIn::has_begun), take all notices before the next input.
 #[derive(Debug)]
 pub struct FanIn {
     /// By partition.
     parts: Vec<Part>,
     /// The cluster time of the subscription.
     created: Timestamp,
-    /// The parts that could miss a write: they get no snapshot rows, and their primary has yet to say where they begin.
+    /// The parts that could miss a write: they get no snapshot rows, and their primary has yet to say where
+    /// they begin.
     unanchored: PartitionSet,
     /// The number of parts that have no position yet.
     incomplete: usize,
@@ -140,8 +144,8 @@ pub struct FanIn {
 }
 
 impl FanIn {
-    /// Creates a subscription to these kinds of events, with one start for each partition. `now` is the cluster time.
-    /// [`FanIn::open_parts`] opens the parts.
+    /// Creates a subscription to these kinds of events, with one start for each partition. `now` is the
+    /// cluster time. [`FanIn::open_parts`] opens the parts.
     pub fn new(starts: impl IntoIterator<Item = Start>, kinds: EventKinds, now: Timestamp) -> Self {
         let parts: Vec<Part> = starts.into_iter().map(Part::new).collect();
         let is_in_snapshot = parts.iter().any(|part| part.progress == Progress::Beginning(Start::Snapshot));
@@ -211,7 +215,8 @@ impl FanIn {
         Ok(())
     }
 
-    /// Whether the subscription covers every write from now on. A silent part delays that only until it is opened again.
+    /// Whether the subscription covers every write from now on. A silent part delays that only until it is
+    /// opened again.
     pub fn has_begun(&self) -> bool {
         self.unanchored.is_empty()
     }
@@ -221,8 +226,8 @@ impl FanIn {
         !self.closed.is_empty()
     }
 
-    /// Opens the closed parts at their primaries, if their pause is over. Returns the time at which to call this again, unless
-    /// all are open. `random` is the jitter of the pauses.
+    /// Opens the closed parts at their primaries, if their pause is over. Returns the time at which to call
+    /// this again, unless all are open. `random` is the jitter of the pauses.
     pub fn open_parts(&mut self, primaries: &Primaries, now_us: u64, random: u64) -> Option<u64> {
         if self.retry_at_us.take_if(|due_us| *due_us <= now_us).is_some() {
             for partition in mem::take(&mut self.closed).iter() {
@@ -253,7 +258,8 @@ impl FanIn {
             return mem::take(&mut self.requests);
         }
 
-        // The subscriber does not read yet. Without further credits, its notices cannot pile up beyond the windows.
+        // The subscriber does not read yet. Without further credits, its notices cannot pile up beyond the
+        // windows.
         self.requests.extract_if(.., |(_, _, request)| matches!(request, Request::Open { .. })).collect()
     }
 
@@ -267,7 +273,8 @@ impl FanIn {
         self.parts.iter().map(Part::position)
     }
 
-    /// The first position that each partition has had, in order. Once the subscription is complete, each has one.
+    /// The first position that each partition has had, in order. Once the subscription is complete, each has
+    /// one.
     pub fn first_positions(&self) -> impl Iterator<Item = Option<Position>> {
         self.parts.iter().map(|part| part.first_position)
     }
@@ -277,7 +284,8 @@ impl FanIn {
         self.incomplete == 0
     }
 
-    /// Whether the positions make a token: each partition has one, and the subscriber has taken all events and overruns up to there.
+    /// Whether the positions make a token: each partition has one, and the subscriber has taken all events
+    /// and overruns up to there.
     pub fn has_token(&self) -> bool {
         let is_change = |notice: &Notice| matches!(notice, Notice::Events { .. } | Notice::Overrun { .. });
         self.is_complete() && !self.notices.iter().any(is_change)
@@ -288,13 +296,14 @@ impl FanIn {
         self.has_newer_token = false;
     }
 
-    /// The partitions that have been reported as [unavailable](Notice::Unavailable), and have not been heard since.
+    /// The partitions that have been reported as [unavailable](Notice::Unavailable), and have not been heard
+    /// since.
     pub fn unavailable(&self) -> impl Iterator<Item = PartitionId> {
         self.watchdog.unavailable()
     }
 
-    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
-    /// unfinished snapshots.
+    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the
+    /// restarts of unfinished snapshots.
     pub fn overruns(&self) -> u64 {
         self.overruns
     }
@@ -305,8 +314,8 @@ impl FanIn {
         self.request(partition, request);
     }
 
-    /// Gives up the present attempt of a part. The feed need not be told: the next attempt replaces this one, and a primary that
-    /// has been replaced ends its subscriptions by itself.
+    /// Gives up the present attempt of a part. The feed need not be told: the next attempt replaces this one,
+    /// and a primary that has been replaced ends its subscriptions by itself.
     fn close(&mut self, partition: PartitionId) {
         self.anchor_by_time(partition);
 
@@ -326,8 +335,8 @@ impl FanIn {
         }
     }
 
-    /// Lets a part that could miss a write begin at the time of the subscription. After a failover, for example, the writes that
-    /// were waiting commit before the part opens.
+    /// Lets a part that could miss a write begin at the time of the subscription. After a failover, for
+    /// example, the writes that were waiting commit before the part opens.
     fn anchor_by_time(&mut self, partition: PartitionId) {
         if self.unanchored.contains(partition) {
             self.set_progress(partition, Progress::Beginning(Start::Since(self.created)));
@@ -469,7 +478,8 @@ impl FanIn {
     }
 }
 
-/// Passes on an error that opening the part again would not cure. An overloaded node is not asked again either.
+/// Passes on an error that opening the part again would not cure. An overloaded node is not asked again
+/// either.
 fn check_transient(error: Error) -> Result<()> {
     if error.is_transient() && error.class != Class::Overloaded { Ok(()) } else { Err(error) }
 }

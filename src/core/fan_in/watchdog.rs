@@ -1,13 +1,15 @@
 //! Detects the parts of a subscription that hear nothing from their primaries.
 //!
-//! The watchdog counts checks and reads no clock. A check comes as often as a heartbeat, which on a node is once a second.
+//! The watchdog counts checks and reads no clock. A check comes as often as a heartbeat, which on a node is
+//! once a second.
 
 use std::{collections::BTreeMap, mem};
 
 use crate::feed::PartitionSet;
 use embergrid_base::types::PartitionId;
 
-/// A part is opened again each time that it has been silent at so many checks. One or two may be due to a late heartbeat.
+/// A part is opened again each time that it has been silent at so many checks. One or two may be due to a
+/// late heartbeat.
 const REOPEN_AFTER: u32 = 3;
 /// A part is reported each time that it has been silent at so many checks. An ordinary failover takes less.
 const REPORT_AFTER: u32 = 5;

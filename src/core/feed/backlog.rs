@@ -1,10 +1,10 @@
 //! Reads the entries that the log in memory no longer has from disk, a page at a time (protocol rule 43).
 //!
-//! After an outage of an application, all its subscribers resume from about the same position. If each read the log for itself,
-//! a thousand of them would be slower than the writes, and never catch up. So a feed has one read at a time, and every subscriber
-//! that waits for an entry of that page gets it. Every second read is for the oldest position, so that subscribers which are
-//! further behind reach the others, and share their pages from then on. The reads in between go round all positions, so that
-//! nobody has to wait for that.
+//! After an outage of an application, all its subscribers resume from about the same position. If each read
+//! the log for itself, a thousand of them would be slower than the writes, and never catch up. So a feed has
+//! one read at a time, and every subscriber that waits for an entry of that page gets it. Every second read
+//! is for the oldest position, so that subscribers which are further behind reach the others, and share their
+//! pages from then on. The reads in between go round all positions, so that nobody has to wait for that.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +13,8 @@ use embergrid_base::types::{Position, Seq};
 use super::SubscriberId;
 use crate::partition::{Entry, Log, LogRange};
 
-/// The least bytes of entries that are read for one subscriber. Those that it has no credits for are read again.
+/// The least bytes of entries that are read for one subscriber. Those that it has no credits for are read
+/// again.
 const PAGE_BYTES: usize = 4 << 10;
 /// A page grows with the subscribers that wait, up to so many of them.
 const MAX_PAGE_FACTOR: usize = 16;
@@ -33,8 +34,8 @@ pub(super) enum Backlog {
 }
 
 impl Backlog {
-    /// The log in which to read on after `read`; none while a page is awaited. If the disk lacks the entries too, it is the log
-    /// in memory, which says that they are gone.
+    /// The log in which to read on after `read`; none while a page is awaited. If the disk lacks the entries
+    /// too, it is the log in memory, which says that they are gone.
     pub(super) fn log<'a>(&'a mut self, read: Position, memory: &'a Log) -> Option<&'a Log> {
         match (memory.missing_after(read, PAGE_BYTES), &*self) {
             (None, _) | (_, Backlog::Gone) => *self = Backlog::Idle,
@@ -86,7 +87,8 @@ impl DiskReads {
         }
 
         let range = if self.was_oldest {
-            // The cursor goes backwards. Going forwards, it would follow the subscriber that it has just served.
+            // The cursor goes backwards. Going forwards, it would follow the subscriber that it has just
+            // served.
             let before = self.wanted.range(..(self.cursor, SubscriberId(0))).next_back();
             let (_, range) = before.or(self.wanted.last_key_value())?;
             self.cursor = range.after.seq;
@@ -117,7 +119,8 @@ impl DiskReads {
             None => (Backlog::Gone, after.seq),
         };
 
-        // Nothing confirms the position before the page, so it only serves those who have asked for exactly that one.
+        // Nothing confirms the position before the page, so it only serves those who have asked for exactly
+        // that one.
         let is_answered = |range: &LogRange| {
             range.after == after || (after.seq < range.after.seq && range.after.seq < last)
         };

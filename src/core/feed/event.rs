@@ -59,7 +59,8 @@ pub struct Event {
     pub at: Option<Position>,
     /// With [`EventKind::Removed`]: the cause, if the grid has removed the row by itself.
     pub cause: Option<RemovalCause>,
-    /// The error of the predicate on this row. Such an event is only a report, sent whatever its kind: the row is not selected.
+    /// The error of the predicate on this row. Such an event is only a report, sent whatever its kind: the
+    /// row is not selected.
     pub failure: Option<Box<Error>>,
 }
 
@@ -76,7 +77,8 @@ impl Event {
     }
 }
 
-/// The output of a worker for one subscriber. A subscriber must get its deliveries in order, and none after a lost one.
+/// The output of a worker for one subscriber. A subscriber must get its deliveries in order, and none after a
+/// lost one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Delivery {
     /// A message of a partition's feed.
@@ -87,14 +89,16 @@ pub enum Delivery {
     Heartbeat(Heartbeat),
 }
 
-/// Names the partitions that a worker serves to a subscriber, and moves the subscriber past entries that do not concern it.
+/// Names the partitions that a worker serves to a subscriber, and moves the subscriber past entries that do
+/// not concern it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The partitions in which the subscriber is served by a primary with a valid lease.
     pub served: PartitionSet,
     /// The partitions in which the subscriber has not read the whole log. `bookmarks` does not apply to them.
     pub behind: PartitionSet,
-    /// The positions of the worker's partitions that may have changed since its last heartbeat. All its subscribers share the list.
+    /// The positions of the worker's partitions that may have changed since its last heartbeat. All its
+    /// subscribers share the list.
     pub bookmarks: Arc<[(PartitionId, Position)]>,
 }
 
@@ -116,8 +120,8 @@ pub enum Message {
         /// Every change after this position is delivered.
         at: Position,
     },
-    /// All changes after `after` up to and including `upto`; none of those left out is of interest to the subscriber.
-    /// Without events it is a bookmark.
+    /// All changes after `after` up to and including `upto`; none of those left out is of interest to the
+    /// subscriber. Without events it is a bookmark.
     Changes {
         /// The subscriber's position before this message.
         after: Position,
@@ -128,9 +132,11 @@ pub enum Message {
     },
     /// The log no longer reaches back to the subscriber's position: changes were missed. A snapshot follows.
     Overrun,
-    /// Asks the subscriber to return the credits of all earlier messages. The feed does not ask again before it has got them.
+    /// Asks the subscriber to return the credits of all earlier messages. The feed does not ask again before
+    /// it has got them.
     CreditsWanted,
-    /// The next row or entry costs more than all credits of the subscriber. It is sent when it gets these in addition.
+    /// The next row or entry costs more than all credits of the subscriber. It is sent when it gets these in
+    /// addition.
     Blocked {
         /// The credits that are missing.
         credits: u32,

@@ -54,7 +54,8 @@ impl RowFilter {
         })
     }
 
-    /// Emits the events of a change in the entry at `at`. A row on which the condition begins to fail leaves the selection.
+    /// Emits the events of a change in the entry at `at`. A row on which the condition begins to fail leaves
+    /// the selection.
     pub(super) fn events(
         &self,
         change: &Change,

@@ -1,14 +1,17 @@
-//! Finds the subscribers of an entry, and the entries of a subscriber, without evaluating every condition on every row.
+//! Finds the subscribers of an entry, and the entries of a subscriber, without evaluating every condition on
+//! every row.
 //!
-//! Subscribers whose conditions compare the same columns with constants form a [`Group`]. The group hashes these columns of a
-//! changed row once, and uses the hash in two ways:
+//! Subscribers whose conditions compare the same columns with constants form a [`Group`]. The group hashes
+//! these columns of a changed row once, and uses the hash in two ways:
 //!
-//! - A subscriber that has read the whole log waits under the hashes of its constants. A new entry wakes only those that wait
-//!   under the hash of one of its rows.
-//! - A subscriber that is behind, as all are after a failover, skips entries by their *signature*: a Bloom filter of 64 bits
-//!   over these hashes. The group computes each signature once, and keeps it while its subscribers are catching up.
+//! - A subscriber that has read the whole log waits under the hashes of its constants. A new entry wakes only
+//!   those that wait under the hash of one of its rows.
+//! - A subscriber that is behind, as all are after a failover, skips entries by their *signature*: a Bloom
+//!   filter of 64 bits over these hashes. The group computes each signature once, and keeps it while its
+//!   subscribers are catching up.
 //!
-//! Both may find too much, and never too little. The condition is still evaluated on every row that they find.
+//! Both may find too much, and never too little. The condition is still evaluated on every row that they
+//! find.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
@@ -44,13 +47,14 @@ pub(super) struct Index {
 struct Group {
     /// The filter of one of them, which hashes rows for all.
     filter: RowFilter,
-    /// The subscribers that have read the whole log, under each of their hashes. No set is empty. Every write looks its rows
-    /// up here, and a hash table does that with fewer cache misses than a tree.
+    /// The subscribers that have read the whole log, under each of their hashes. No set is empty. Every write
+    /// looks its rows up here, and a hash table does that with fewer cache misses than a tree.
     waiting: IntMap<u64, BTreeSet<SubscriberId>>,
     signatures: Signatures,
 }
 
-/// The hashes of the rows that an entry changes, before and after. `None` if the entry may concern any subscriber of the group.
+/// The hashes of the rows that an entry changes, before and after. `None` if the entry may concern any
+/// subscriber of the group.
 type Hashes = Option<SmallVec<[u64; 2]>>;
 
 impl Index {
@@ -178,7 +182,8 @@ struct Signatures {
 }
 
 impl Signatures {
-    /// The place of an entry's signature. The range grows to include it, or starts over if it would be too long.
+    /// The place of an entry's signature. The range grows to include it, or starts over if it would be too
+    /// long.
     fn slot(&mut self, seq: Seq) -> &mut Option<u64> {
         // An entry from disk may be millions away from the latest ones.
         let end = self.first.0 + self.known.len() as u64;
@@ -202,8 +207,8 @@ impl Signatures {
     }
 }
 
-/// The entries that a feed has unpacked in one turn. Its subscribers share them, and with them the rows of their events. The log
-/// and the turn's step budget bound their number.
+/// The entries that a feed has unpacked in one turn. Its subscribers share them, and with them the rows of
+/// their events. The log and the turn's step budget bound their number.
 pub(super) type Unpacked = BTreeMap<Seq, Arc<Entry>>;
 
 /// One subscriber's access to the entries of the log.

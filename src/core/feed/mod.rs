@@ -1,23 +1,26 @@
 //! PURE: subscriptions over committed entries (protocol rule 26).
 //!
-//! A subscriber reads the partition's log at its own pace: it holds a position in the log and credits, and nothing is
-//! buffered for it. While it keeps up, entries reach it in the tick that committed them; when it is slow, the log is
-//! its buffer; when the log has moved past its position, it is told of the overrun and starts from a fresh snapshot.
-//! Credits count bytes, so that what is on its way to a subscriber is bounded however long the rows are.
+//! A subscriber reads the partition's log at its own pace: it holds a position in the log and credits, and
+//! nothing is buffered for it. While it keeps up, entries reach it in the tick that committed them; when it
+//! is slow, the log is its buffer; when the log has moved past its position, it is told of the overrun and
+//! starts from a fresh snapshot. Credits count bytes, so that what is on its way to a subscriber is bounded
+//! however long the rows are.
 //!
-//! A subscriber that has read the whole log costs nothing until an entry concerns it: it waits in an [index](index), and learns its
-//! position from [heartbeats](Heartbeat). The other end of a subscription is [`FanIn`](crate::fan_in::FanIn).
+//! A subscriber that has read the whole log costs nothing until an entry concerns it: it waits in an
+//! [index](index), and learns its position from [heartbeats](Heartbeat). The other end of a subscription is
+//! [`FanIn`](crate::fan_in::FanIn).
 //!
-//! A snapshot is scanned one shard at a time, each between two entries, so that the feed knows for every shard
-//! the seq at which it was scanned. Changes that came in meanwhile follow each shard, but for those that its scan
-//! already showed; then the marker; from there on every change, once, in order.
+//! A snapshot is scanned one shard at a time, each between two entries, so that the feed knows for every
+//! shard the seq at which it was scanned. Changes that came in meanwhile follow each shard, but for those
+//! that its scan already showed; then the marker; from there on every change, once, in order.
 //!
 //! Architecture invariants:
-//! - A message about changes covers a range `(after, upto]` that begins where the last one ended, so a filtered
-//!   stream proves that it has no gap.
+//! - A message about changes covers a range `(after, upto]` that begins where the last one ended, so a
+//!   filtered stream proves that it has no gap.
 //! - `added` and `removed` mean entering and leaving the predicate, whatever happened to the row.
 //! - Nothing is kept for a subscriber that lacks credits but the rows of one scanned shard.
-//! - Conditions run in the thread that writes rows. So a turn of the feed has a step budget, and goes on in the next one.
+//! - Conditions run in the thread that writes rows. So a turn of the feed has a step budget, and goes on in
+//!   the next one.
 
 mod backlog;
 mod event;
@@ -71,7 +74,8 @@ pub enum Start {
     Snapshot,
     /// With the next change.
     Now,
-    /// With the first change at or after this cluster time. It is an overrun if the log in memory does not reach back that far.
+    /// With the first change at or after this cluster time. It is an overrun if the log in memory does not
+    /// reach back that far.
     Since(Timestamp),
     /// With the change after this position.
     After(Position),
@@ -187,8 +191,8 @@ impl Feed {
         Feed { is_durable, ..Feed::default() }
     }
 
-    /// The entries that have to be read from disk for subscribers that are behind. There is no further read until
-    /// [`Input::LogRead`] has answered this one.
+    /// The entries that have to be read from disk for subscribers that are behind. There is no further read
+    /// until [`Input::LogRead`] has answered this one.
     pub fn take_read(&mut self) -> Option<LogRange> {
         self.reads.begin()
     }
@@ -221,8 +225,9 @@ impl Feed {
                 if let Some(subscriber) = self.subscribers.get_mut(&id) {
                     subscriber.credit(credits);
 
-                    // More credits may have been used while these were on their way. A subscriber with a backlog is asked
-                    // after its turn instead, so that one round trip brings back its whole window.
+                    // More credits may have been used while these were on their way. A subscriber with a
+                    // backlog is asked after its turn instead, so that one round trip brings back its whole
+                    // window.
                     if matches!(subscriber.state, State::Waiting { .. })
                         && let Some(message) = subscriber.ask_for_credits()
                     {
@@ -265,7 +270,8 @@ impl Feed {
         !self.is_idle() && is_readable(log, view) && (!self.ready.is_empty() || self.matched != log.last())
     }
 
-    /// Takes one turn: wakes the subscribers of newly committed entries, and serves the ready ones as far as the budget goes.
+    /// Takes one turn: wakes the subscribers of newly committed entries, and serves the ready ones as far as
+    /// the budget goes.
     pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
         if !self.has_work(source.log, source.view) {
             return;
@@ -285,7 +291,8 @@ impl Feed {
         }
     }
 
-    /// Reports the progress of the subscribers for a heartbeat. Those that are behind get a bookmark of their own, as an effect.
+    /// Reports the progress of the subscribers for a heartbeat. Those that are behind get a bookmark of their
+    /// own, as an effect.
     pub fn heartbeat(&mut self, effects: &mut Vec<Effect>) -> Progress {
         self.index.shrink();
 
@@ -299,7 +306,8 @@ impl Feed {
             effects.extend(subscriber.bookmark().map(|message| Effect::Deliver { to: *id, message }));
         }
 
-        // No input announces the end of every pause: a snapshot waits for the removal of overdue rows, for example.
+        // No input announces the end of every pause: a snapshot waits for the removal of overdue rows, for
+        // example.
         for id in &behind {
             if self.subscribers.get(id).is_some_and(|subscriber| subscriber.has_credits()) {
                 self.resume(*id);
@@ -327,8 +335,8 @@ impl Feed {
 
     /// Looks up the new entries in the index, and wakes the subscribers that it finds.
     ///
-    /// This is charged to the budget, but not cut short by it. It costs less than committing the entries did, and a lookup that
-    /// fell out of the retained log would be an overrun for all subscribers at once.
+    /// This is charged to the budget, but not cut short by it. It costs less than committing the entries did,
+    /// and a lookup that fell out of the retained log would be an overrun for all subscribers at once.
     fn match_entries(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) {
         let mut found = Vec::new();
         match source.log.after(self.matched) {

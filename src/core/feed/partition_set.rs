@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use embergrid_base::types::PartitionId;
 
-/// A set of partitions. Operations on whole sets handle 64 partitions at a time, which keeps heartbeats cheap.
+/// A set of partitions. Operations on whole sets handle 64 partitions at a time, which keeps heartbeats
+/// cheap.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PartitionSet {
     words: Vec<u64>,

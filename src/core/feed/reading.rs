@@ -73,8 +73,8 @@ impl<'a> Batch<'a> {
         Ok(true)
     }
 
-    /// Adds the changes after `from` that the subscriber has not seen, until the message is full or the turn is over.
-    /// `partial` is the progress within the first entry.
+    /// Adds the changes after `from` that the subscriber has not seen, until the message is full or the turn
+    /// is over. `partial` is the progress within the first entry.
     pub(super) fn read(
         &mut self,
         filter: &mut RowFilter,

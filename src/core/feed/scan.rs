@@ -16,8 +16,9 @@ use embergrid_base::{
 const SHARD_STEPS: u64 = 100;
 const ROW_STEPS: u64 = 20;
 
-/// The rows are scanned one shard at a time, each between two entries, so that for every shard it is known which
-/// changes its rows already show. Changes of shards that are still to be scanned are left to their scan.
+/// The rows are scanned one shard at a time, each between two entries, so that for every shard it is known
+/// which changes its rows already show. Changes of shards that are still to be scanned are left to their
+/// scan.
 #[derive(Debug)]
 pub(super) struct Scan {
     /// Entries up to here are told, or shown by rows.

@@ -18,8 +18,9 @@ use embergrid_base::{
     types::{Error, Position},
 };
 
-/// A subscriber is asked to return its credits once it has used one in so many of them. Returning them for each message would
-/// cost as much as the delivery. Waiting until they run out would stall the events for a round trip.
+/// A subscriber is asked to return its credits once it has used one in so many of them. Returning them for
+/// each message would cost as much as the delivery. Waiting until they run out would stall the events for a
+/// round trip.
 const RETURN_DIVISOR: u32 = 4;
 
 /// One subscriber of one partition.
@@ -56,7 +57,8 @@ pub(super) enum State {
     Ready,
     /// It cannot go on yet: it needs credits or entries from disk, or its snapshot waits.
     Paused,
-    /// It has read the whole log, and waits in the index for an entry that concerns it. Its positions are not updated meanwhile.
+    /// It has read the whole log, and waits in the index for an entry that concerns it. Its positions are not
+    /// updated meanwhile.
     Waiting {
         /// The number of bookmarks that the feed had sent when the wait began.
         bookmarks: u64,
@@ -132,7 +134,8 @@ impl Subscriber {
 
     /// Asks for the used credits, if they are many or the next event needs them.
     ///
-    /// Only one request is outstanding at a time, and none while a loan is. So any credit that arrives answers it.
+    /// Only one request is outstanding at a time, and none while a loan is. So any credit that arrives
+    /// answers it.
     pub(super) fn ask_for_credits(&mut self) -> Option<Message> {
         let used = self.window.saturating_sub(self.credits);
         let is_needed = self.is_blocked || used >= self.window / RETURN_DIVISOR;
@@ -162,8 +165,8 @@ impl Subscriber {
         self.has_credits() && matches!(self.phase, Phase::Following { read, .. } if read == source.log.last())
     }
 
-    /// Updates the positions after a wait. No entry up to `skipped` has concerned the subscriber, and `bookmark` is the last
-    /// position that heartbeats have told it meanwhile.
+    /// Updates the positions after a wait. No entry up to `skipped` has concerned the subscriber, and
+    /// `bookmark` is the last position that heartbeats have told it meanwhile.
     pub(super) fn end_wait(&mut self, skipped: Position, bookmark: Option<Position>) {
         if let Phase::Following { told, read } = &mut self.phase {
             *read = skipped;
@@ -298,7 +301,8 @@ impl Subscriber {
         }
         // A snapshot waits for the removal of overdue rows (rule 108). It tries again with each heartbeat.
         if source.reader.check_not_overdue(self.filter.map()) == Err(NotServing::Overdue) {
-            // The check may have visited many rows, and a thousand waiting snapshots must not delay the writes.
+            // The check may have visited many rows, and a thousand waiting snapshots must not delay the
+            // writes.
             source.steps.spend(source.reader.len(self.filter.map())? as u64);
             return Ok(false);
         }
@@ -339,8 +343,9 @@ impl Subscriber {
         true
     }
 
-    /// Handles a row or entry that costs more than the remaining credits. Usually the subscriber returns enough once it
-    /// has read its messages; otherwise it is asked for more. Returns false, as nothing more can be sent.
+    /// Handles a row or entry that costs more than the remaining credits. Usually the subscriber returns
+    /// enough once it has read its messages; otherwise it is asked for more. Returns false, as nothing more
+    /// can be sent.
     fn wait_for_credits(&mut self, cost: u32, messages: &mut Vec<Message>) -> bool {
         self.is_blocked = true;
         self.return_loan(messages);
@@ -356,7 +361,8 @@ impl Subscriber {
         self.credits = left;
     }
 
-    /// Returns the borrowed credits that are left. Other partitions of the subscription may be waiting for them.
+    /// Returns the borrowed credits that are left. Other partitions of the subscription may be waiting for
+    /// them.
     fn return_loan(&mut self, messages: &mut Vec<Message>) {
         let credits = mem::take(&mut self.borrowed).min(self.credits.saturating_sub(self.window));
         if credits > 0 {

@@ -1,5 +1,5 @@
-//! Tokens: where a subscription stands in every partition, in a form that users can keep. To the signed part below, a client
-//! may add later positions, see [`ResumeToken`].
+//! Tokens: where a subscription stands in every partition, in a form that users can keep. To the signed part
+//! below, a client may add later positions, see [`ResumeToken`].
 //!
 //! ```text
 //! version (1) = 1, cluster (8), map (4), filter (8), partition count (varint)

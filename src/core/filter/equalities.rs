@@ -1,7 +1,8 @@
 //! The equalities of a condition, such as `shop = 17` in `shop = 17 AND amount > 100`.
 //!
-//! A row can satisfy the condition only if it has the required values in these columns. The values are hashed together, so that
-//! a feed finds the subscribers of a row by one lookup, and need not evaluate the condition of each.
+//! A row can satisfy the condition only if it has the required values in these columns. The values are hashed
+//! together, so that a feed finds the subscribers of a row by one lookup, and need not evaluate the condition
+//! of each.
 
 use smallvec::{SmallVec, smallvec};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -32,7 +33,8 @@ pub(crate) struct Subjects {
 #[derive(Debug)]
 pub(crate) struct Equalities {
     pub(crate) subjects: Subjects,
-    /// One hash for each combination of values that a matching row can have. Without subjects, every row has the same hash.
+    /// One hash for each combination of values that a matching row can have. Without subjects, every row has
+    /// the same hash.
     pub(crate) hashes: SmallVec<[u64; 1]>,
 }
 
@@ -52,7 +54,8 @@ impl Equalities {
         equalities
     }
 
-    /// Combines the hashes with the values of one more subject. Returns false, and changes nothing, if they cannot be indexed.
+    /// Combines the hashes with the values of one more subject. Returns false, and changes nothing, if they
+    /// cannot be indexed.
     fn require(&mut self, values: Option<Vec<&Value<'static>>>) -> bool {
         let Some(values) = values else { return false };
         if values.is_empty() || values.len() * self.hashes.len() > MAX_HASHES {
@@ -70,7 +73,8 @@ impl Equalities {
         true
     }
 
-    /// The hash of a row's subjects. Returns `None` if only the condition itself can decide, as for a row of a later schema.
+    /// The hash of a row's subjects. Returns `None` if only the condition itself can decide, as for a row of
+    /// a later schema.
     pub(super) fn hash_row(&self, schema: Option<&Schema>, record: &Record) -> Option<u64> {
         let mut hash = 0;
         if self.subjects.has_key {
@@ -92,7 +96,8 @@ impl Equalities {
     }
 }
 
-/// Hashes a value so that equal values have equal hashes. Floats and timestamps have none, because they can equal integers.
+/// Hashes a value so that equal values have equal hashes. Floats and timestamps have none, because they can
+/// equal integers.
 fn hash_value(value: &Value<'_>, seed: u64) -> Option<u64> {
     let hash = |bytes: &[u8]| Some(xxh3_64_with_seed(bytes, seed));
     match value {

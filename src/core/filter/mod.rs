@@ -33,7 +33,8 @@ pub struct RowFilter {
 }
 
 impl RowFilter {
-    /// A filter for the rows that satisfy `condition`, or for all rows. It refuses `now()`, as a subscription must.
+    /// A filter for the rows that satisfy `condition`, or for all rows. It refuses `now()`, as a subscription
+    /// must.
     pub fn compile(map: &Map, condition: Option<&str>) -> Result<RowFilter> {
         RowFilter::new(map, condition, None)
     }
@@ -66,7 +67,8 @@ impl RowFilter {
         &self.equalities
     }
 
-    /// The hash by which a row is compared with the [`equalities`](Self::equalities); `None` if it may satisfy any of them.
+    /// The hash by which a row is compared with the [`equalities`](Self::equalities); `None` if it may
+    /// satisfy any of them.
     pub(crate) fn hash_row(&self, record: &Record) -> Option<u64> {
         self.equalities.hash_row(self.schema.as_deref(), record)
     }
@@ -84,7 +86,8 @@ impl RowFilter {
     /// Whether the filter selects the row. It does not if the condition is null.
     ///
     /// # Errors
-    /// `invalid`, with the row's key, if the condition fails on it; `unavailable` if the row has a later schema than the filter.
+    /// `invalid`, with the row's key, if the condition fails on it; `unavailable` if the row has a later
+    /// schema than the filter.
     pub fn matches(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
         self.evaluate(record, steps)?.or_else(|error| {
             let key = KeyRef::from_packed(record.key())?;
@@ -102,7 +105,8 @@ impl RowFilter {
     }
 }
 
-/// A row that a scan has found, as expressions read it. `schema` is `None` for a plain map. Fails as [`read_scanned`] does.
+/// A row that a scan has found, as expressions read it. `schema` is `None` for a plain map. Fails as
+/// [`read_scanned`] does.
 #[inline]
 pub(crate) fn scanned_source<'a>(
     schema: Option<&'a Schema>,

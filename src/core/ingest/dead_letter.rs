@@ -18,8 +18,9 @@ const CONTENT_BYTES: usize = MAX_ROW_BYTES - 3 * TEXT_BYTES;
 
 /// A record that a source could not write to its map, or a sink to its target.
 ///
-/// The map `NAME-dead` has the key `id` (str) and the columns `split`, `offset`, `error` (str), `record` (bytes), `time` and
-/// `envelope` (bytes). The last is a MAC of id, record and [`Envelope`], followed by that: users may write to the map too.
+/// The map `NAME-dead` has the key `id` (str) and the columns `split`, `offset`, `error` (str), `record`
+/// (bytes), `time` and `envelope` (bytes). The last is a MAC of id, record and [`Envelope`], followed by
+/// that: users may write to the map too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The key. It is the same whenever the record is read again, so that the letter is stored once.
@@ -104,14 +105,15 @@ impl DeadLetter {
     /// The same limit in bytes.
     pub const MAX_BYTES: u64 = 64 << 20;
 
-    /// The id for a record that cannot be decoded. No watermark passes the record before its letter is committed, so a partition
-    /// that loses the letter has the record read again.
+    /// The id for a record that cannot be decoded. No watermark passes the record before its letter is
+    /// committed, so a partition that loses the letter has the record read again.
     pub fn id_of_rejected(split: SplitId, offset: Offset) -> String {
         format!("{split}:{offset}")
     }
 
-    /// The id for a record that a partition has refused. Its last number is chosen so that the letter is stored in that partition:
-    /// any other could lose it in a power loss, while this one keeps a watermark beyond the record (protocol rule 73).
+    /// The id for a record that a partition has refused. Its last number is chosen so that the letter is
+    /// stored in that partition: any other could lose it in a power loss, while this one keeps a watermark
+    /// beyond the record (protocol rule 73).
     pub fn id_of_refused(split: SplitId, offset: Offset, partition: PartitionId, partitions: u16) -> String {
         let is_there = |id: &String| {
             Key::new(KeyRef::Str(id), None).is_ok_and(|key| partition_of(&key, partitions) == partition)

@@ -1,7 +1,7 @@
 //! Decides whether the dead letter of a source may still be written (protocol rule 100).
 //!
-//! Later records have overtaken it, and rows do not say which record wrote them. So a letter is written only where it can undo
-//! nothing, and is otherwise held for its user.
+//! Later records have overtaken it, and rows do not say which record wrote them. So a letter is written only
+//! where it can undo nothing, and is otherwise held for its user.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -150,7 +150,8 @@ pub fn holds(map: &MapView, op: &RecordOp, row: &Record) -> bool {
     changed(new, old).all(|at| new.is_null(at) && is_label(at))
 }
 
-/// Whether an update only fills nulls, or is the first write after the row's creation. Then no later update has set its columns.
+/// Whether an update only fills nulls, or is the first write after the row's creation. Then no later update
+/// has set its columns.
 fn undoes_nothing(map: &MapView, patch: &Patch, row: &Record) -> bool {
     read(map, &patch.values, row).is_some_and(|(new, old)| {
         let created = map.rolling.as_ref().and_then(|plan| old.i64(plan.created));

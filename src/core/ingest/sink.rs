@@ -1,14 +1,17 @@
-//! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76 and 77).
+//! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76
+//! and 77).
 
 use crate::catalog::{Checkpoint, Sink, SinkStart};
 use embergrid_api::resource::sink::OnOverrun;
 
 /// The time after which a sink without rows stores its token, in microseconds.
 const IDLE_US: u64 = 10_000_000;
-/// The time that a new subscription gets to deliver its backlog, before an empty queue means that there is none.
+/// The time that a new subscription gets to deliver its backlog, before an empty queue means that there is
+/// none.
 const WARM_UP_US: u64 = 1_000_000;
 
-/// The commits in the grace period of a purge: one may fail, or come before the purge has reached the subscription.
+/// The commits in the grace period of a purge: one may fail, or come before the purge has reached the
+/// subscription.
 const COMMITS_PER_GRACE: u64 = 3;
 
 /// The times at which a sink commits.
@@ -25,7 +28,8 @@ pub struct CommitPolicy {
 /// The reason why a task must not resume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResumeError {
-    /// The target has a checkpoint of a later generation: the sink was reset, and this task has not heard of it.
+    /// The target has a checkpoint of a later generation: the sink was reset, and this task has not heard of
+    /// it.
     Stale,
     /// The target has lost checkpoints that it had committed.
     Lost {
@@ -43,7 +47,8 @@ pub enum Commit {
     Target(Checkpoint),
     /// There are no rows, and only the catalog takes this later token for the target's last sequence number.
     Catalog(Checkpoint),
-    /// It cannot be stored before the next rows: the catalog's sequence number is one that the target has lost.
+    /// It cannot be stored before the next rows: the catalog's sequence number is one that the target has
+    /// lost.
     Postponed,
 }
 
@@ -180,7 +185,8 @@ impl SinkWriter {
         }
     }
 
-    /// Notes that the target has taken items that were read at `read_us`: so many rows, and any bounds of snapshots.
+    /// Notes that the target has taken items that were read at `read_us`: so many rows, and any bounds of
+    /// snapshots.
     pub fn written(&mut self, rows: u64, bytes: usize, read_us: u64) {
         if rows > 0 || self.policy.commits_empty {
             self.uncommitted.rows += rows;
@@ -189,7 +195,8 @@ impl SinkWriter {
         }
     }
 
-    /// Notes the grace period of a pending purge, if there is one. The checkpoint must pass the purge by its end (rule 96).
+    /// Notes the grace period of a pending purge, if there is one. The checkpoint must pass the purge by its
+    /// end (rule 96).
     pub fn follow_purge(&mut self, grace_us: Option<u64>) {
         self.purge_grace_us = grace_us;
     }

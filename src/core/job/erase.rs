@@ -1,5 +1,6 @@
-//! The stages of an erasure (protocol rule 95). A value flows from its row through the outbox into window states, and from there
-//! into other rows. The stages follow it, so nothing refills a place that they have cleared.
+//! The stages of an erasure (protocol rule 95). A value flows from its row through the outbox into window
+//! states, and from there into other rows. The stages follow it, so nothing refills a place that they have
+//! cleared.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -44,7 +45,8 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// Removes the latest rows of the entities (protocol rule 101). The rows of their events may have expired before.
+/// Removes the latest rows of the entities (protocol rule 101). The rows of their events may have expired
+/// before.
 async fn latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
     let Some(plan) = &target.map.latest else { return Ok(()) };
     let mut rows = target.records(plan.map)?.into_iter();
@@ -95,7 +97,8 @@ pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// Clears the copies of erased values, and counts the rows that the entities have written since the first stage.
+/// Clears the copies of erased values, and counts the rows that the entities have written since the first
+/// stage.
 pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     let eraser = begin(target).await?;
     let mut part = JobPart::new(target.partition);

@@ -31,8 +31,8 @@ pub trait Host: Send + Sync {
 
     /// One page of a partition's events, from whichever node leads it.
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
-    /// The first of these rows, in their order, from whichever nodes have them. It returns as many as fit into a bounded amount
-    /// of memory, and at least one.
+    /// The first of these rows, in their order, from whichever nodes have them. It returns as many as fit
+    /// into a bounded amount of memory, and at least one.
     fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>>;
     /// The number of rows that the model of a binding can score without occupying a thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
@@ -43,11 +43,13 @@ pub trait Host: Send + Sync {
         binding: &Arc<Compiled>,
         rows: &[Record],
     ) -> Result<Vec<(Record, Result<Scores>)>>;
-    /// Runs the stage of a backtest for its home partition. It measures the CPU time of real models, so only a node can.
+    /// Runs the stage of a backtest for its home partition. It measures the CPU time of real models, so only
+    /// a node can.
     fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> Pending<'a, JobPart> {
         Box::pin(async { Err(Error::internal("this host runs no backtests")) })
     }
-    /// Whether every node has finished a purge. The error, which is transient, names those that need an operator.
+    /// Whether every node has finished a purge. The error, which is transient, names those that need an
+    /// operator.
     fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool>;
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);

@@ -39,7 +39,8 @@ impl TimeSlice {
     }
 }
 
-/// Takes rows until `select` has filled a batch with items, each given with its bytes. None if no item is left.
+/// Takes rows until `select` has filled a batch with items, each given with its bytes. None if no item is
+/// left.
 pub(super) async fn next_batch<R, T>(
     rows: &mut impl Iterator<Item = R>,
     max_items: usize,

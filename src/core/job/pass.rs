@@ -36,8 +36,8 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// Runs the stage in partitions that this node leads: one, unless the stage [spans the node](JobStage::spans_node).
-    /// Reports those that it finishes.
+    /// Runs the stage in partitions that this node leads: one, unless the stage
+    /// [spans the node](JobStage::spans_node). Reports those that it finishes.
     pub async fn run(self, partitions: Vec<PartitionId>) -> Result<()> {
         let target = || self.target(partitions[0]);
         let part = match self.job.stage {
@@ -58,7 +58,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Whether the error of a pass only calls for another: it has stalled, or what it has read is outdated. Any other pauses the job.
+    /// Whether the error of a pass only calls for another: it has stalled, or what it has read is outdated.
+    /// Any other pauses the job.
     pub fn starts_over(error: &Error) -> bool {
         error.is_transient() || error.class == Class::Conflict
     }
@@ -71,7 +72,8 @@ impl Pass {
         Ok(Target { pass: self, partition, map: self.map()?, reader: self.host.reader(partition)? })
     }
 
-    /// Waits for the writes in flight, which may have been admitted under an older definition. All partitions wait at the same time.
+    /// Waits for the writes in flight, which may have been admitted under an older definition. All partitions
+    /// wait at the same time.
     pub(super) async fn await_writes(&self, open: &[PartitionId]) -> Result<Vec<(Target<'_>, Mark)>> {
         let mut targets = Vec::new();
         for partition in open {
@@ -85,7 +87,8 @@ impl Pass {
         Ok(targets)
     }
 
-    /// The horizons of the map's windows by the rows of one partition. Ask after reading the rows: any that are gone have raised them by then.
+    /// The horizons of the map's windows by the rows of one partition. Ask after reading the rows: any that
+    /// are gone have raised them by then.
     pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
         match self.retry(|| self.host.barrier(partition, self.job.map, Barrier::Horizons)).await? {
             WorkReply::Horizons(horizons) => Ok(horizons),
@@ -98,8 +101,8 @@ impl Pass {
         self.retry(|| ready(self.host.now().wall.known())).await
     }
 
-    /// Repeats a step while its error is transient. A stalled pass tells the user, and starts over: the rows that it holds may be
-    /// what keeps its node full.
+    /// Repeats a step while its error is transient. A stalled pass tells the user, and starts over: the rows
+    /// that it holds may be what keeps its node full.
     pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
         let mut backoff = RETRY;
         let mut stall = None::<(Error, u64)>;
@@ -153,7 +156,8 @@ impl Target<'_> {
         Ok(self.reader.read_table(table, TableReader::rows, || self.now_us())?)
     }
 
-    /// Submits work until the primary takes it. The first attempt is made at once, so the caller can compute meanwhile.
+    /// Submits work until the primary takes it. The first attempt is made at once, so the caller can compute
+    /// meanwhile.
     pub(super) fn submit(&self, work: JobWork) -> impl Future<Output = Result<WorkReply>> + Send {
         // What was read is valid only in its tenure.
         let send = move || match self.reader.check(self.now_us()) {
@@ -188,8 +192,8 @@ impl Target<'_> {
     }
 }
 
-/// The report that ends the job, because its condition fails on a row. The error quotes the row's key, so it is the refusal,
-/// which only readers of the map see.
+/// The report that ends the job, because its condition fails on a row. The error quotes the row's key, so it
+/// is the refusal, which only readers of the map see.
 pub(super) fn condition_failed(mut part: JobPart, error: Error) -> Result<JobPart> {
     if error.is_transient() {
         return Err(error);

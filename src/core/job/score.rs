@@ -1,4 +1,5 @@
-//! The stage of a scoring job (protocol rule 25). A row's lineage names the job, so a pass that starts over skips it.
+//! The stage of a scoring job (protocol rule 25). A row's lineage names the job, so a pass that starts over
+//! skips it.
 
 use std::{future::ready, sync::Arc};
 
@@ -53,7 +54,8 @@ struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// Scores each batch while the one before it is replicated. Returns the rows of the batches that were not stored in full.
+    /// Scores each batch while the one before it is replicated. Returns the rows of the batches that were not
+    /// stored in full.
     async fn run(&mut self, rows: Vec<Record>) -> Result<Vec<Record>> {
         let target = self.target;
         let pass = self.target.pass;
@@ -164,7 +166,8 @@ impl Scoring {
         !self.includes_decided && map.is_behind_decision(&self.binding, row)
     }
 
-    /// Adds scores to a row, given by their columns. Its version and its expiry stay, and its later scores are owed again (rule 102).
+    /// Adds scores to a row, given by their columns. Its version and its expiry stay, and its later scores
+    /// are owed again (rule 102).
     pub(crate) fn scored<'a>(
         &self,
         map: &MapView,
@@ -197,8 +200,8 @@ impl Scoring {
         Ok(Amendment::new(before, Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() })))
     }
 
-    /// Adds the reason why the model cannot take a row. None if the row has scores, which it keeps, is owed some, or has this
-    /// reason already. The lineage names no job, so the row never counts as scored by it.
+    /// Adds the reason why the model cannot take a row. None if the row has scores, which it keeps, is owed
+    /// some, or has this reason already. The lineage names no job, so the row never counts as scored by it.
     pub(crate) fn refused(&self, map: &MapView, before: &Record, reason: &str) -> Option<Amendment> {
         let binding = &*self.binding;
         let row = RowRef::trusted(map.map.schema()?, before.value()).ok()?;
@@ -212,7 +215,8 @@ impl Scoring {
     }
 }
 
-/// A row that was written meanwhile takes the scores if their inputs are the same: frequent writes must not starve the job.
+/// A row that was written meanwhile takes the scores if their inputs are the same: frequent writes must not
+/// starve the job.
 impl Rebase for Scoring {
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
         let is_scored = |row: &Record| row.is_scored_by(self.job, self.binding.id);
@@ -233,7 +237,8 @@ impl Rebase for Scoring {
     }
 }
 
-/// The row's lineage under the map's other bindings. That of deleted ones is dropped, unless a decision rests on it.
+/// The row's lineage under the map's other bindings. That of deleted ones is dropped, unless a decision rests
+/// on it.
 fn lineage_of_others<'a>(
     record: &'a Record,
     map: &MapView,
@@ -245,8 +250,8 @@ fn lineage_of_others<'a>(
         .collect()
 }
 
-/// The score columns whose values lose their lineage when a job of this binding scores the row: those of its former
-/// definitions, and those that another binding has taken over.
+/// The score columns whose values lose their lineage when a job of this binding scores the row: those of its
+/// former definitions, and those that another binding has taken over.
 fn void_columns<'a>(
     record: &'a Record,
     map: &'a MapView,

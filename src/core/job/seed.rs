@@ -1,5 +1,5 @@
-//! The seed, the first stage of a backfill: sends the events of a partition's rows to the live window states of the series that were
-//! added after them, and fills added computed columns (protocol rule 67).
+//! The seed, the first stage of a backfill: sends the events of a partition's rows to the live window states
+//! of the series that were added after them, and fills added computed columns (protocol rule 67).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -90,8 +90,8 @@ fn is_unsent(enricher: &Enricher, row: RowRef<'_>) -> bool {
     enricher.windows().next().is_some() && enricher.progress_of(row).sent < enricher.progress.sent
 }
 
-/// The events that a row has not sent, with the row marked as having sent them, and its computed columns up to date. A row on
-/// which an expression fails stays unmarked, so a later job tries it again.
+/// The events that a row has not sent, with the row marked as having sent them, and its computed columns up
+/// to date. A row on which an expression fails stays unmarked, so a later job tries it again.
 fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
     let Some(enricher) = &view.enricher else { return Ok(None) };
     let row = RowRef::trusted(&enricher.schema, record.value())?;

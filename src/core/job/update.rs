@@ -1,4 +1,5 @@
-//! The stage of an update job: finds the keys after its position, which the primary then writes (protocol rule 83).
+//! The stage of an update job: finds the keys after its position, which the primary then writes (protocol
+//! rule 83).
 
 use embergrid_base::types::{Key, Result};
 

@@ -1,7 +1,8 @@
 //! The writes that follow a change at the origin.
 //!
-//! A state map has the origin's rows that pass `where`. So an update can make a row enter or leave the map, as it does under a row
-//! filter of PostgreSQL's publications. An event map keeps every row that has entered it, and only its labels follow the origin.
+//! A state map has the origin's rows that pass `where`. So an update can make a row enter or leave the map,
+//! as it does under a row filter of PostgreSQL's publications. An event map keeps every row that has entered
+//! it, and only its labels follow the origin.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -90,8 +91,8 @@ impl Mapping {
         }
     }
 
-    /// The write of an inserted row. Its key may be stored already: PostgreSQL reports a row that changes its partition as a delete
-    /// and an insert.
+    /// The write of an inserted row. Its key may be stored already: PostgreSQL reports a row that changes its
+    /// partition as a delete and an insert.
     #[inline]
     pub fn insert(&self, metadata: &Metadata<'_>, new: &dyn Fields) -> Result<Option<Decoded>> {
         match self.write(metadata, new)? {
@@ -100,8 +101,8 @@ impl Mapping {
         }
     }
 
-    /// The writes for a row of a snapshot within a stream of changes, as Debezium sends it. The snapshot need not be the first, so
-    /// the map may have had the row before.
+    /// The writes for a row of a snapshot within a stream of changes, as Debezium sends it. The snapshot need
+    /// not be the first, so the map may have had the row before.
     pub fn snapshot_row(&self, metadata: &Metadata<'_>, row: &dyn Fields) -> Writes {
         match self.insert(metadata, row) {
             Ok(None) => Writes::of_removal(Ok(self.superseded(metadata, row))),
@@ -121,7 +122,8 @@ impl Mapping {
         self.watch.ignored.fetch_add(1, Relaxed);
     }
 
-    /// The partition gives a removal its [effect](DeleteEffect). One that has none is not sent, and so needs no valid key.
+    /// The partition gives a removal its [effect](DeleteEffect). One that has none is not sent, and so needs
+    /// no valid key.
     fn delete(&self, metadata: &Metadata<'_>, old: Old<'_>) -> Writes {
         if self.deletes == DeleteEffect::Ignored && !Mutant::SourceRemovesEvents.is_on() {
             self.count_ignored();
@@ -141,7 +143,8 @@ impl Mapping {
         Writes::of_removal(deleted.delete())
     }
 
-    /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata alone fails `where`.
+    /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata
+    /// alone fails `where`.
     pub fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
         self.read_key(metadata, |key| key.delete()).map_err(|error| error.hint(TOMBSTONE_HINT))
     }
@@ -166,7 +169,8 @@ impl Mapping {
         }
     }
 
-    /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails `where`.
+    /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails
+    /// `where`.
     pub fn undecodable(&self, metadata: &Metadata<'_>, error: Error) -> Writes {
         let may_pass = Record::partial(self, metadata, &NoFields).passes().unwrap_or(true);
         Writes::of_write(if may_pass { Err(error) } else { Ok(None) })
@@ -174,7 +178,8 @@ impl Mapping {
 }
 
 impl Record<'_> {
-    /// The removal of its row, unless `where` is known to drop that: another row of the origin may have the same key in the map.
+    /// The removal of its row, unless `where` is known to drop that: another row of the origin may have the
+    /// same key in the map.
     fn delete(&self) -> Result<Option<Decoded>> {
         self.passes().unwrap_or(true).then(|| self.removal()).transpose()
     }

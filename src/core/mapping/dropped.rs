@@ -1,5 +1,5 @@
-//! The effect of a record that `where` drops on the earlier version of its row: a state map removes that row, and an event takes
-//! the record's labels.
+//! The effect of a record that `where` drops on the earlier version of its row: a state map removes that row,
+//! and an event takes the record's labels.
 
 use super::{
     Decoded, Field, Fields, Input, Mapping, Metadata, Stream,
@@ -9,8 +9,8 @@ use crate::catalog::DeleteEffect;
 use embergrid_base::types::Result;
 
 impl Mapping {
-    /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the record may be about
-    /// another table; if for an absent field, a misspelt name would empty the map.
+    /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the
+    /// record may be about another table; if for an absent field, a misspelt name would empty the map.
     pub(super) fn excludes(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> bool {
         let fails = |fields: &dyn Fields| {
             matches!(Record::new(self, metadata, fields).with_role(Role::Strict).passes(), Ok(false))
@@ -18,8 +18,8 @@ impl Mapping {
         self.stream == Stream::Table || (fails(fields) && !fails(&EventFields(fields)))
     }
 
-    /// The removal for a dropped record that is the new state of its `@key`. None unless that is also its key in the map: else the
-    /// row may have come from another key.
+    /// The removal for a dropped record that is the new state of its `@key`. None unless that is also its key
+    /// in the map: else the row may have come from another key.
     pub fn superseded(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<Decoded> {
         if self.deletes != DeleteEffect::RemovesRow || !self.is_put() || !self.excludes(metadata, fields) {
             return None;
@@ -29,8 +29,8 @@ impl Mapping {
         (removal.key.payload() == key.payload()).then_some(Decoded { is_filtered: true, ..removal })
     }
 
-    /// The record that makes the labels of an event follow a row that `where` drops. It never creates a row. None in a state map,
-    /// and if the row has no label or no valid key.
+    /// The record that makes the labels of an event follow a row that `where` drops. It never creates a row.
+    /// None in a state map, and if the row has no label or no valid key.
     pub fn labels_of_dropped(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         if !self.puts_events || self.labels.is_empty() || !self.excludes(metadata, fields) {
             return Ok(None);

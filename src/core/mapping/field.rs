@@ -15,12 +15,13 @@ use embergrid_base::{
 pub enum Field<'a> {
     /// A typed value, which converts to any type that holds it without loss.
     Scalar(Scalar<'a>),
-    /// Text that is parsed by the type of its column, like a quoted cell of a CSV file. Empty text is a value of `str` and
-    /// `bytes`, and null in other types.
+    /// Text that is parsed by the type of its column, like a quoted cell of a CSV file. Empty text is a value
+    /// of `str` and `bytes`, and null in other types.
     Text(Cow<'a, str>),
     /// A value that converts like a member of a JSON object: a decimal, an array, a nested document.
     Json(Value),
-    /// A value that an update has not changed, and that the origin has left out, such as one in PostgreSQL's TOAST.
+    /// A value that an update has not changed, and that the origin has left out, such as one in PostgreSQL's
+    /// TOAST.
     Unchanged,
 }
 
@@ -29,7 +30,8 @@ pub trait Fields {
     /// The field of an input; none if the record does not have it, which is not the same as null.
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>>;
 
-    /// The cells `NAME_0`, `NAME_1` and so on, if the record spreads a vector over them in place of the field `NAME`.
+    /// The cells `NAME_0`, `NAME_1` and so on, if the record spreads a vector over them in place of the field
+    /// `NAME`.
     fn elements(&self, _: &Input) -> Option<Vec<&str>> {
         None
     }
@@ -45,7 +47,8 @@ impl Fields for NoFields {
 }
 
 impl Field<'_> {
-    /// An unsigned integer. One beyond `i64` still fits a key of type `str`, or a float that holds it exactly.
+    /// An unsigned integer. One beyond `i64` still fits a key of type `str`, or a float that holds it
+    /// exactly.
     pub fn unsigned(number: u64) -> Self {
         i64::try_from(number)
             .map_or_else(|_| Field::Json(number.into()), |number| Field::Scalar(Scalar::I64(number)))
@@ -112,7 +115,8 @@ impl Field<'_> {
         }
     }
 
-    /// Converts it to a key of a map's key type. An empty key is refused: all records without one would share a row.
+    /// Converts it to a key of a map's key type. An empty key is refused: all records without one would share
+    /// a row.
     pub(super) fn into_key(self, kind: Option<KeyKind>) -> Result<Key> {
         let parse = |text: &str| match text.trim().is_empty() {
             true => Err(Error::invalid("the key is empty").hint("give each record its key")),

@@ -22,7 +22,8 @@ pub(super) fn partition<'a>(path: &'a str, name: &str) -> Option<Field<'a>> {
     })
 }
 
-/// Midnight in UTC, if a field is the partition of this name and a date. The writer's type DATE is not in the path.
+/// Midnight in UTC, if a field is the partition of this name and a date. The writer's type DATE is not in the
+/// path.
 pub(super) fn date(path: &str, name: &str, field: &Field<'_>) -> Option<Timestamp> {
     let Some(Field::Text(day)) = partition(path, name).filter(|partition| partition == field) else {
         return None;

@@ -15,7 +15,8 @@ use embergrid_base::{
 pub struct Metadata<'a> {
     /// The bytes of a Kafka record's key.
     pub key: Option<&'a [u8]>,
-    /// `@key`, by the path of an input and not by its index. The empty path is the whole key. Without it, `key` is text or JSON.
+    /// `@key`, by the path of an input and not by its index. The empty path is the whole key. Without it,
+    /// `key` is text or JSON.
     pub decoded_key: Option<&'a dyn Fields>,
     /// `@headers`, likewise by path.
     pub headers: Option<&'a dyn Fields>,
@@ -23,7 +24,8 @@ pub struct Metadata<'a> {
     pub time: Option<Timestamp>,
     /// `@topic`: the topic, the table, or the path of the file.
     pub topic: &'a str,
-    /// `@id`: names the split and the offset, and no other record. None if the record has no lasting position.
+    /// `@id`: names the split and the offset, and no other record. None if the record has no lasting
+    /// position.
     pub id: Option<&'a dyn Display>,
 }
 
@@ -66,7 +68,8 @@ impl<'a> Metadata<'a> {
         }
     }
 
-    /// The value at a path within the key. A whole key with one field is that field, and one with several is their JSON.
+    /// The value at a path within the key. A whole key with one field is that field, and one with several is
+    /// their JSON.
     pub fn in_key(&self, input: &Input) -> Result<Option<Field<'a>>> {
         let Some(key) = self.decoded_key else {
             let raw = self.key.and_then(json_object).or(self.key);

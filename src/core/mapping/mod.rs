@@ -1,7 +1,7 @@
 //! PURE: maps the fields of a record to the key and the columns of a row.
 //!
-//! The connectors parse a record, and show it here as [`Fields`]. So all encodings and all systems share one set of rules, and the
-//! simulator can run them without any I/O.
+//! The connectors parse a record, and show it here as [`Fields`]. So all encodings and all systems share one
+//! set of rules, and the simulator can run them without any I/O.
 //!
 //! | module | subject |
 //! |---|---|
@@ -199,12 +199,14 @@ impl Mapping {
         formulas.flat_map(|formula| &formula.operands).any(|operand| operand.input() == Some(input.index))
     }
 
-    /// The value of an optional field that is not set, in an encoding without null: an update leaves its column alone.
+    /// The value of an optional field that is not set, in an encoding without null: an update leaves its
+    /// column alone.
     pub fn unset(&self) -> Option<Field<'static>> {
         self.is_put().then_some(Field::Scalar(Scalar::Null))
     }
 
-    /// Whether a table, a pattern or a message type must have an input: it is required, and no hive partition can give it.
+    /// Whether a table, a pattern or a message type must have an input: it is required, and no hive partition
+    /// can give it.
     pub fn expects(&self, input: &Input) -> bool {
         input.is_required
             && !self.nested_files.as_ref().is_some_and(|pattern| hive::may_have(pattern, &input.name))
@@ -215,7 +217,8 @@ impl Mapping {
         input.is_required && hive::partition(path, &input.name).is_none()
     }
 
-    /// Refuses the file at `path` if it lacks an input, and has one of these `names` that differs from it only in case and that nothing reads.
+    /// Refuses the file at `path` if it lacks an input, and has one of these `names` that differs from it
+    /// only in case and that nothing reads.
     pub fn check_case<'n>(
         &self,
         path: &str,
@@ -237,7 +240,8 @@ impl Mapping {
         .hint("rename it, or read it by the source's `columns`; `coalesce` takes either spelling"))
     }
 
-    /// Looks up each input in `owner`, such as the header of the file at `path`. Fails if it lacks one that is expected there.
+    /// Looks up each input in `owner`, such as the header of the file at `path`. Fails if it lacks one that
+    /// is expected there.
     pub fn resolve<T>(
         &self,
         owner: &str,

@@ -25,7 +25,8 @@ pub(super) struct Formula {
     pub(super) operands: Vec<Operand>,
     /// See [`RecordExpr::field_groups`].
     pub(super) groups: Vec<usize>,
-    /// Whether the formula gives the key or the affinity. Without one of their parts, different records would share a row.
+    /// Whether the formula gives the key or the affinity. Without one of their parts, different records would
+    /// share a row.
     pub(super) is_key: bool,
 }
 
@@ -158,7 +159,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Whether the source's `where` is true. Fails also if the record does not have enough of its row to tell.
+    /// Whether the source's `where` is true. Fails also if the record does not have enough of its row to
+    /// tell.
     #[inline]
     pub(super) fn passes(&self) -> Result<bool> {
         let Some(filter) = &self.mapping.filter else { return Ok(true) };
@@ -184,7 +186,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Passes the value of a formula to `take`. An absent field reads as null, and a text converts as a cell of CSV does.
+    /// Passes the value of a formula to `take`. An absent field reads as null, and a text converts as a cell
+    /// of CSV does.
     pub(super) fn evaluate<T>(
         &self,
         formula: &'a Formula,

@@ -17,13 +17,16 @@ use embergrid_base::{
 /// A field that a [`Mapping`](super::Mapping) reads.
 #[derive(Debug)]
 pub struct Input {
-    /// The field's index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column that it has looked up before.
+    /// The field's index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column
+    /// that it has looked up before.
     pub index: usize,
-    /// The field's path without quotes, such as `items[1].sku`. A field of exactly that name comes before a nested one.
+    /// The field's path without quotes, such as `items[1].sku`. A field of exactly that name comes before a
+    /// nested one.
     pub name: String,
     /// The steps from the record to the field.
     pub path: Vec<Step>,
-    /// Whether a header, a file or a table must have it: no row can be made without it, or the source names it.
+    /// Whether a header, a file or a table must have it: no row can be made without it, or the source names
+    /// it.
     pub is_required: bool,
     /// Whether an expression takes it for a number, without a cast.
     pub is_number: bool,
@@ -91,7 +94,8 @@ fn in_value(value: &Value, path: &[Step]) -> Result<Option<Field<'static>>> {
     inner.map_or(Ok(None), |inner| in_value(inner, &path[1..]))
 }
 
-/// Follows a path through JSON text. It builds no tree, which could take a hundred times the memory of the text.
+/// Follows a path through JSON text. It builds no tree, which could take a hundred times the memory of the
+/// text.
 pub fn in_text(text: &str, path: &[Step]) -> Result<Option<Field<'static>>> {
     let malformed = |error: serde_json::Error| Error::invalid(format!("a field has malformed JSON: {error}"));
     let text = text.trim();
@@ -154,7 +158,8 @@ impl<'de> Visitor<'de> for Pick<'_> {
     }
 }
 
-/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order mark.
+/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order
+/// mark.
 #[inline]
 pub fn json_object(record: &[u8]) -> Option<&[u8]> {
     let text = match record {

@@ -231,7 +231,8 @@ fn check_key(key: &Origin, name: &str, kind: Option<KeyKind>) -> Result<()> {
     Ok(())
 }
 
-/// Checks that each entry of `columns` and `set` names the key or a column that clients write, and that an unnamed key has an entry.
+/// Checks that each entry of `columns` and `set` names the key or a column that clients write, and that an
+/// unnamed key has an entry.
 fn check_columns(spec: &SourceSpec, map: &Map, key_name: &str) -> Result<()> {
     let columns = map.schema().map_or(&[][..], |schema| schema.columns());
     let renamed = spec.columns.keys().filter(|name| *name != key_name).map(|name| ("columns", name));

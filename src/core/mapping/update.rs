@@ -32,7 +32,8 @@ impl Mapping {
         self.update_state(metadata, had_passed, old_row, new)
     }
 
-    /// The write for an event map. `had_passed` says whether the old row has passed `where`, if that is known.
+    /// The write for an event map. `had_passed` says whether the old row has passed `where`, if that is
+    /// known.
     fn update_event(
         &self,
         metadata: &Metadata<'_>,
@@ -46,14 +47,15 @@ impl Mapping {
         if had_passed != Some(false) {
             written.op.mark_as(ReplacementKind::Update);
         } else if written.op.replacement_kind().is_some() {
-            // The row enters `where`, but leaves out a large value. Without a stored row it must be refused, and not skipped.
+            // The row enters `where`, but leaves out a large value. Without a stored row it must be refused,
+            // and not skipped.
             written.op.mark_as(ReplacementKind::Upsert);
         }
         Ok(Some(written))
     }
 
-    /// The writes that mirror an update: in the rows of a state map, or in the labels that an updating source sets. `old_row` is
-    /// the removal of the old row, if its key is known.
+    /// The writes that mirror an update: in the rows of a state map, or in the labels that an updating source
+    /// sets. `old_row` is the removal of the old row, if its key is known.
     fn update_state(
         &self,
         metadata: &Metadata<'_>,
@@ -63,7 +65,8 @@ impl Mapping {
     ) -> Writes {
         let new_row = || Record::new(self, metadata, new).removal().ok();
         let Some(mut write) = self.write(metadata, new).transpose() else {
-            // Without its old row, an updating source cannot tell whether the labels are from this row of its table.
+            // Without its old row, an updating source cannot tell whether the labels are from this row of its
+            // table.
             let leaves = had_passed
                 .unwrap_or_else(|| self.deletes == DeleteEffect::RemovesRow && self.excludes(metadata, new));
             if !leaves {

@@ -1,7 +1,7 @@
 //! Finds the fields that records never have, or no longer have.
 //!
-//! A field counts only where it is read. So in a topic of several kinds of records, those that `where` drops, or that take
-//! another branch of a `CASE`, leave no gap in it.
+//! A field counts only where it is read. So in a topic of several kinds of records, those that `where` drops,
+//! or that take another branch of a `CASE`, leave no gap in it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -124,8 +124,8 @@ impl Presence {
     }
 }
 
-/// The runs of records without a value for one field. Decoders seldom run at once, and a lost count does no harm, so they use
-/// plain loads and stores.
+/// The runs of records without a value for one field. Decoders seldom run at once, and a lost count does no
+/// harm, so they use plain loads and stores.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     values: AtomicU64,

@@ -18,14 +18,15 @@ use embergrid_base::{
 };
 
 impl Mapping {
-    /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has passed all checks of
-    /// a client's write.
+    /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has
+    /// passed all checks of a client's write.
     pub fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         let record = Record::new(self, metadata, fields).with_role(Role::Written);
         record.passes()?.then(|| record.write()).transpose()
     }
 
-    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert still concerns its row.
+    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert still
+    /// concerns its row.
     pub fn write_record(
         &self,
         metadata: &Metadata<'_>,
@@ -89,8 +90,8 @@ impl<'a> Record<'a> {
         Decoded { changed_at: self.metadata.time, ..Decoded::new(key, op) }
     }
 
-    /// A replacement of only the labels of a stored row; none if the record has no label, or no valid key. Its other columns
-    /// are not read, because they need not be valid outside of `where`.
+    /// A replacement of only the labels of a stored row; none if the record has no label, or no valid key.
+    /// Its other columns are not read, because they need not be valid outside of `where`.
     pub(super) fn labels(&self) -> Result<Option<Decoded>> {
         let mapping = self.mapping;
         let (Some(schema), Ok(removal)) = (mapping.schema(), self.removal()) else { return Ok(None) };
@@ -167,8 +168,8 @@ impl<'a> Record<'a> {
         Ok(Decoded { absent, has_time_in_1970, ..self.decoded(key, op) })
     }
 
-    /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a model, only a default
-    /// that the expression states can stand in.
+    /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a
+    /// model, only a default that the expression states can stand in.
     fn check_lack(&self, schema: &Schema, at: usize, basis: Basis<'_>) -> Result<()> {
         let column = &schema.columns()[at];
         let inputs = &self.mapping.model_inputs;
@@ -239,7 +240,8 @@ impl<'a> Record<'a> {
         matches!(self.mapping.stream, Stream::Table | Stream::Changes)
     }
 
-    /// Whether a field lies within a table's column. The table then has the value, and its absence means null.
+    /// Whether a field lies within a table's column. The table then has the value, and its absence means
+    /// null.
     fn is_in_document(&self, operand: &Operand) -> bool {
         self.is_of_table() && operand.input().is_some_and(|index| self.mapping.inputs[index].path.len() > 1)
     }

@@ -8,7 +8,8 @@ use embergrid_base::{
     types::Result,
 };
 
-/// A packed row, copied on write: the first edit copies the bytes of the request, and later ones change that copy in place.
+/// A packed row, copied on write: the first edit copies the bytes of the request, and later ones change that
+/// copy in place.
 #[derive(Debug)]
 pub(crate) enum Draft {
     /// A request or a score task may hold these bytes too.
@@ -32,7 +33,8 @@ impl Draft {
     /// Changes the row. `growth` bounds the bytes that `change` adds to its texts.
     ///
     /// # Errors
-    /// `invalid` if the row would get too long, which leaves it unchanged. Those of `change` may leave a part of its work.
+    /// `invalid` if the row would get too long, which leaves it unchanged. Those of `change` may leave a part
+    /// of its work.
     #[inline]
     pub(crate) fn edit(
         &mut self,

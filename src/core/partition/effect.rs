@@ -23,12 +23,14 @@ use embergrid_base::types::{
 /// An action that the caller carries out for the core.
 #[derive(Debug)]
 pub enum Effect {
-    /// Compute scores, and hand them back as [`super::Input::Scored`]. The result may take any time, but must come while the
-    /// replica [wants](super::Core::wants) it.
+    /// Compute scores, and hand them back as [`super::Input::Scored`]. The result may take any time, but must
+    /// come while the replica [wants](super::Core::wants) it.
     Score(ScoreTask),
-    /// Compute reasons, and hand them back as [`super::Input::Explained`]. The result may take any time, but must come.
+    /// Compute reasons, and hand them back as [`super::Input::Explained`]. The result may take any time, but
+    /// must come.
     Explain(ReasonsTask),
-    /// Run a processor, and hand its output back as [`super::Input::Invoked`]. The result must come: a key is locked meanwhile.
+    /// Run a processor, and hand its output back as [`super::Input::Invoked`]. The result must come: a key is
+    /// locked meanwhile.
     Invoke(Box<ProcessorTask>),
     /// Send a reply to a client.
     Reply {
@@ -146,7 +148,8 @@ pub struct ScoreTask {
     pub row: Bytes,
     /// Whether a write waits for it. Otherwise the row is stored already.
     pub is_awaited: bool,
-    /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring counts these.
+    /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring
+    /// counts these.
     pub is_live: bool,
 }
 
@@ -174,7 +177,8 @@ pub struct Ticket {
     pub nonce: u64,
 }
 
-/// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are committed.
+/// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are
+/// committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkReply {
     /// All of the work is done.
@@ -184,7 +188,8 @@ pub enum WorkReply {
     Source(BatchReply),
     /// To a barrier.
     Reached(Mark),
-    /// To the barrier that asks for them: the latest event times among the rows that have expired in the partition.
+    /// To the barrier that asks for them: the latest event times among the rows that have expired in the
+    /// partition.
     Horizons(crate::rolling::Horizons),
     /// To amendments. All are stored, except for those that it counts.
     Amended {
@@ -195,9 +200,11 @@ pub enum WorkReply {
     },
     /// So many window states were dropped.
     Forgotten(usize),
-    /// To a swap: for each window state, the journalled events that the job must fold first; none if it is swapped.
+    /// To a swap: for each window state, the journalled events that the job must fold first; none if it is
+    /// swapped.
     Behind(Vec<Option<Vec<u8>>>),
-    /// To a read of a journal: the events of each window state; none if it was forgotten since the journal was opened.
+    /// To a read of a journal: the events of each window state; none if it was forgotten since the journal
+    /// was opened.
     Journal(Vec<Option<super::JournalReading>>),
 }
 
@@ -229,19 +236,24 @@ pub struct Outcome {
     /// The row as committed, with its scores and their lineage. Present if it holds values that the client
     /// did not send: in a map with bindings, and after an update.
     pub record: Option<Record>,
-    /// The row came too late to get rolling features: in this write, or in the first one of a row that it overwrote.
+    /// The row came too late to get rolling features: in this write, or in the first one of a row that it
+    /// overwrote.
     pub too_late: bool,
     /// The write was a put of an event that was stored already.
     pub overwrote: bool,
-    /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule 93).
+    /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule
+    /// 93).
     pub unordered: bool,
-    /// The columns that the write has corrected after a window counted them, if any. A thin pointer, as `value` is.
+    /// The columns that the write has corrected after a window counted them, if any. A thin pointer, as
+    /// `value` is.
     pub uncounted: Option<Arc<Vec<String>>>,
     /// The columns whose written values were [ignored](Self::ignored()), if any.
     pub ignored: Option<Arc<Vec<String>>>,
-    /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to keep, or was purged.
+    /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to
+    /// keep, or was purged.
     pub old_omitted: bool,
-    /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry has an outcome.
+    /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry
+    /// has an outcome.
     pub value: Option<Arc<String>>,
 }
 

@@ -63,11 +63,11 @@ pub enum Input {
         /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_base::types::Now::mono_us).
         until_us: u64,
     },
-    /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on one of
-    /// them, unless caches are evicted there.
+    /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on
+    /// one of them, unless caches are evicted there.
     Full(Arc<BTreeMap<NodeId, WhenFull>>),
-    /// The partitions that a node keeps which refuses writes at its memory limit, each with that node. A primary refuses writes
-    /// that have events for one of them.
+    /// The partitions that a node keeps which refuses writes at its memory limit, each with that node. A
+    /// primary refuses writes that have events for one of them.
     FullPartitions(Arc<BTreeMap<PartitionId, NodeId>>),
     /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
     FullDisks(Arc<BTreeSet<NodeId>>),
@@ -110,7 +110,8 @@ pub struct Request {
     pub origin: Origin,
     /// Identifies the request across retries; without it, a retry is another request.
     pub id: Option<RequestId>,
-    /// The session's watermark: it has the answers to all requests below this number, and will not repeat them.
+    /// The session's watermark: it has the answers to all requests below this number, and will not repeat
+    /// them.
     pub acknowledged_below: u64,
     /// A hash of the request, if it has an idempotency key: a retry must have the same (rule 85).
     pub fingerprint: Fingerprint,
@@ -192,7 +193,8 @@ pub enum Op {
     Update(Arc<Update>),
     /// Sets some columns of the current row. The expiry stays. Not applied if there is no row.
     Patch(Patch),
-    /// Runs an entry processor, which may create, change or remove the row. Not applied if it does none of that.
+    /// Runs an entry processor, which may create, change or remove the row. Not applied if it does none of
+    /// that.
     Invoke(Arc<Invocation>),
     /// Sets a row's time to live. Its version stays.
     SetTtl {
@@ -231,7 +233,8 @@ pub enum PutMode {
     Rescore,
     /// Never: the reply has the row with the features and scores that it would get.
     DryRun,
-    /// Unconditional. A row that it creates in a map with context is history: it gets its context and its scores from a replay.
+    /// Unconditional. A row that it creates in a map with context is history: it gets its context and its
+    /// scores from a replay.
     History,
 }
 

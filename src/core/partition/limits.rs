@@ -15,7 +15,8 @@ pub struct Limits {
     pub session_answers: usize,
     /// Their bytes.
     pub session_bytes: usize,
-    /// Bytes of kept answers, summed over all partitions that one node leads. Beyond this, idle sessions are evicted.
+    /// Bytes of kept answers, summed over all partitions that one node leads. Beyond this, idle sessions are
+    /// evicted.
     pub node_answer_bytes: usize,
     /// The time for which the answer to a request with an idempotency key is kept, in milliseconds.
     pub idempotency_window_ms: u32,

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves items, so it
-/// suits the operations in flight, and no backlog.
+/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves
+/// items, so it suits the operations in flight, and no backlog.
 #[derive(Debug)]
 pub(crate) struct SortedQueue<K, V = ()>(VecDeque<(K, V)>);
 

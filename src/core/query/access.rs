@@ -1,4 +1,5 @@
-//! Access paths: the partitions and rows that can satisfy a condition. The condition is still evaluated on each of them.
+//! Access paths: the partitions and rows that can satisfy a condition. The condition is still evaluated on
+//! each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +26,14 @@ pub enum Access {
     Entities(Keys),
     /// The rows with these keys, which include their affinity.
     Rows(Keys),
-    /// The rows with these keys, in a map without an affinity column. A client may still have given such a key any affinity, so
-    /// every partition is asked, and one that holds keys with an affinity is scanned.
+    /// The rows with these keys, in a map without an affinity column. A client may still have given such a
+    /// key any affinity, so every partition is asked, and one that holds keys with an affinity is scanned.
     BareKeys(Keys),
 }
 
 impl Access {
-    /// Chooses the narrowest path. It finds `=` and `IN` with constants of the column's own type, under `AND` and `OR`.
+    /// Chooses the narrowest path. It finds `=` and `IN` with constants of the column's own type, under `AND`
+    /// and `OR`.
     pub fn choose(map: &Map, condition: Option<&Predicate>, partition_count: u16) -> Access {
         let place = |keys: Vec<Key>| {
             let mut placed = Keys::new();
@@ -76,7 +78,8 @@ impl Access {
         }
     }
 
-    /// The candidate rows of one partition, each once. `None` if a scan or the index gives more than about `max_rows`.
+    /// The candidate rows of one partition, each once. `None` if a scan or the index gives more than about
+    /// `max_rows`.
     pub fn read(&self, partition: PartitionId, table: &TableReader, max_rows: usize) -> Option<Vec<Record>> {
         let here = |keys| Keys::get(keys, &partition).into_iter().flatten();
         let find = |keys| here(keys).filter_map(|key| table.find(key.packed())).collect();

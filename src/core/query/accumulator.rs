@@ -175,7 +175,8 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Appends the value of the aggregate to a tuple. Fails if a sum of integers overflows, or a text gets too long.
+    /// Appends the value of the aggregate to a tuple. Fails if a sum of integers overflows, or a text gets
+    /// too long.
     pub(super) fn finish(self, aggregate: &Aggregate, out: &mut Vec<u8>) -> Result<()> {
         use AggregateFunction::{ApproxQuantile, Avg, Join, Percentile, Variance};
         let float = |number: Option<f64>| number.map_or(Scalar::Null, Scalar::F64);
@@ -240,7 +241,8 @@ fn decoded(mut bytes: &[u8]) -> Result<Scalar<'_>> {
     if bytes.is_empty() { Ok(Scalar::Null) } else { tuple::take(&mut bytes) }
 }
 
-/// Compares a value with an encoded one. A text is not decoded: checking a long one for each row would be unbounded work.
+/// Compares a value with an encoded one. A text is not decoded: checking a long one for each row would be
+/// unbounded work.
 fn compare(value: Scalar<'_>, other: &[u8]) -> Result<Ordering> {
     if let Scalar::Str(text) = value {
         return Ok(text.as_bytes().cmp(other.get(tuple::VARIABLE_HEAD_BYTES..).ok_or_else(mismatch)?));

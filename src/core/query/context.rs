@@ -38,8 +38,9 @@ pub struct Context<'a> {
     pub model: &'a dyn Fn(&str) -> Result<Arc<ModelVersion>>,
 }
 
-/// Resolves a model reference of a query over a map with these bindings. The bare name of a model that fills a
-/// vector column stands for the version that fills it: the vectors of the highest version could not be compared with the stored ones.
+/// Resolves a model reference of a query over a map with these bindings. The bare name of a model that fills
+/// a vector column stands for the version that fills it: the vectors of the highest version could not be
+/// compared with the stored ones.
 ///
 /// # Errors
 /// `invalid` if several versions of that model fill vector columns.

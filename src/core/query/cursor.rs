@@ -7,8 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::store::Record;
 use embergrid_base::types::Key;
 
-/// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the keys, so the last key is a
-/// position on every replica. With the hash first, sorting does not touch the rows.
+/// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the
+/// keys, so the last key is a position on every replica. With the hash first, sorting does not touch the
+/// rows.
 #[derive(Debug)]
 pub struct ScanCursor {
     rows: vec::IntoIter<(u64, Record)>,

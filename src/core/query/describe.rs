@@ -10,7 +10,8 @@ pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {
     Batch::of_texts(["name"], names.into_iter().map(|name| [Some(name)]))
 }
 
-/// The result of `DESCRIBE`: a row for each column of `SELECT *`, with the first four columns that DuckDB gives.
+/// The result of `DESCRIBE`: a row for each column of `SELECT *`, with the first four columns that DuckDB
+/// gives.
 pub fn describe(map: &Map) -> (Vec<Column>, Batch) {
     let key = Column::new(map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind));
     let this = [Column::new("this", Kind::Bytes)];

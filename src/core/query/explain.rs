@@ -7,7 +7,8 @@ use crate::{
 };
 use embergrid_base::row::Column;
 
-/// Describes a query: a row for each step, with the text columns `step` and `detail`. `map` is none without `FROM`.
+/// Describes a query: a row for each step, with the text columns `step` and `detail`. `map` is none without
+/// `FROM`.
 pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Column>, Batch) {
     let select = plan.select();
     let mut steps = vec![match map {

@@ -13,7 +13,8 @@ use embergrid_base::{
     types::Result,
 };
 
-/// The memory of a group beside its key and accumulators: its share of a table or tree, and the allocator's rounding.
+/// The memory of a group beside its key and accumulators: its share of a table or tree, and the allocator's
+/// rounding.
 const GROUP_BYTES: usize = 112;
 /// The steps to find a row's group.
 const LOOKUP_STEPS: u64 = 40;

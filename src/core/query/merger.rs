@@ -6,8 +6,8 @@ use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::Sorter};
 use crate::expr::{Source, StepBudget, TURN_STEPS};
 use embergrid_base::{row::tuple, types::Result};
 
-/// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then [`drain`](Self::drain) until it
-/// [is empty](Self::is_empty).
+/// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then
+/// [`drain`](Self::drain) until it [is empty](Self::is_empty).
 #[derive(Debug)]
 pub struct Merger {
     plan: Arc<Plan>,
@@ -70,8 +70,8 @@ impl Merger {
         Ok(rows)
     }
 
-    /// Returns the next rows, of about `max_bytes`. While groups are still being finished, a turn at a time, or rows are skipped,
-    /// there are none.
+    /// Returns the next rows, of about `max_bytes`. While groups are still being finished, a turn at a time,
+    /// or rows are skipped, there are none.
     ///
     /// # Errors
     /// `invalid` if a sum overflows, a joined text is too long, or an expression on a group fails.

@@ -1,10 +1,13 @@
 //! PURE: the execution of a `SELECT` over one map, as two-phase aggregation.
 //!
 //! 1. The [`Access`] path names the partitions, and reads the candidate rows of each.
-//! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another primary.
-//! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows, or groups.
-//!    With `predict`, the caller scores the rows that pass the filter by each [`Predictor`], and adds them as [`Candidate`]s.
-//! 4. On the node that was asked, the [`Merger`] combines the partial results, and returns the result in [`Batch`]es.
+//! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another
+//!    primary.
+//! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows,
+//!    or groups. With `predict`, the caller scores the rows that pass the filter by each [`Predictor`], and
+//!    adds them as [`Candidate`]s.
+//! 4. On the node that was asked, the [`Merger`] combines the partial results, and returns the result in
+//!    [`Batch`]es.
 
 mod access;
 mod accumulator;

@@ -1,5 +1,5 @@
-//! Variance in one pass: the update of Welford (1962), and the merge of Chan, Golub and LeVeque (1979). Both sum squared deviations
-//! from the mean, so that large values with a small spread do not cancel.
+//! Variance in one pass: the update of Welford (1962), and the merge of Chan, Golub and LeVeque (1979). Both
+//! sum squared deviations from the mean, so that large values with a small spread do not cancel.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
-//! Aggregates that depend on an order: the first value, and all texts joined. The order is that of [normalized keys](super::sorter).
-//! Ties are broken by the values, so that a result does not depend on the order of the rows.
+//! Aggregates that depend on an order: the first value, and all texts joined. The order is that of
+//! [normalized keys](super::sorter). Ties are broken by the values, so that a result does not depend on the
+//! order of the rows.
 
 use serde::{Deserialize, Serialize};
 

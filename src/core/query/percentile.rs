@@ -29,7 +29,8 @@ impl Ordinals {
         self.0.extend(other.0);
     }
 
-    /// Grows by a quarter. Memory is accounted after it is taken, so doubling could overshoot the limit by far.
+    /// Grows by a quarter. Memory is accounted after it is taken, so doubling could overshoot the limit by
+    /// far.
     fn reserve(&mut self, more: usize) {
         if self.0.capacity() - self.0.len() < more {
             self.0.reserve_exact(more.max(self.0.len() / 4).max(4));

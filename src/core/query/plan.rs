@@ -144,19 +144,21 @@ impl Plan {
     /// Adds a row to `partial`, if it satisfies the condition. The plan has no predictors.
     ///
     /// # Errors
-    /// `invalid`, with the row's key, if an expression fails or the steps are exhausted. `unavailable` if the row has a later
-    /// schema than the plan.
+    /// `invalid`, with the row's key, if an expression fails or the steps are exhausted. `unavailable` if the
+    /// row has a later schema than the plan.
     pub fn add(&self, partial: &mut Partial, record: &Record, steps: &StepBudget) -> Result<()> {
         self.with_row(record, &[], steps, |row| self.filter_and_accept(partial, row))
     }
 
-    /// Whether a row satisfies the condition, and so becomes a [`Candidate`]. Fails as [`add`](Self::add) does.
+    /// Whether a row satisfies the condition, and so becomes a [`Candidate`]. Fails as [`add`](Self::add)
+    /// does.
     pub fn matches(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
         self.with_row(record, &[], steps, |row| self.filter(row))
     }
 
-    /// Spends the steps of a row's computed features, by evaluating them. They are gathered within a model's run, which cannot be
-    /// preempted, so the steps of a page must bound them beforehand. Their errors are left to that run.
+    /// Spends the steps of a row's computed features, by evaluating them. They are gathered within a model's
+    /// run, which cannot be preempted, so the steps of a page must bound them beforehand. Their errors are
+    /// left to that run.
     pub fn charge_features(&self, record: &Record, steps: &StepBudget) -> Result<()> {
         if self.computed_features.is_empty() {
             return Ok(());

@@ -1,9 +1,10 @@
 //! A mergeable quantile sketch with a deterministic bound on the rank error.
 //!
-//! It is a hierarchy of compactors, after Manku, Rajagopalan and Lindsay, "Approximate Medians and other Quantiles in One Pass and with
-//! Limited Memory", 1998. A value on level `h` stands for 2^h values. A full level is sorted, and every other value moves up, which
-//! shifts any rank by at most 2^h. So each level that was compacted adds an error of at most `n / CAPACITY`: less than 1 % of `n` in
-//! all, for `n` below 2^31. Unlike a t-digest it does not interpolate, so the bound holds with ties and infinities.
+//! It is a hierarchy of compactors, after Manku, Rajagopalan and Lindsay, "Approximate Medians and other
+//! Quantiles in One Pass and with Limited Memory", 1998. A value on level `h` stands for 2^h values. A full
+//! level is sorted, and every other value moves up, which shifts any rank by at most 2^h. So each level that
+//! was compacted adds an error of at most `n / CAPACITY`: less than 1 % of `n` in all, for `n` below 2^31.
+//! Unlike a t-digest it does not interpolate, so the bound holds with ties and infinities.
 
 use serde::{Deserialize, Serialize};
 

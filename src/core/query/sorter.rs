@@ -1,4 +1,5 @@
-//! Top-k sort by normalized keys, which compare as bytes (Graefe, "Implementing Sorting in Database Systems", 2006).
+//! Top-k sort by normalized keys, which compare as bytes (Graefe, "Implementing Sorting in Database Systems",
+//! 2006).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Evaluates the expressions of a query. A byte that is copied costs a step, which bounds the memory that one row can add.
+//! Evaluates the expressions of a query. A byte that is copied costs a step, which bounds the memory that one
+//! row can add.
 
 use crate::expr::{Expr, Select, Source};
 use embergrid_base::{

@@ -1,4 +1,5 @@
-//! The storage of the deletes that wait for their commit. A transaction may have more of them than fit into memory.
+//! The storage of the deletes that wait for their commit. A transaction may have more of them than fit into
+//! memory.
 
 use std::io;
 

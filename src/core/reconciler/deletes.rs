@@ -1,7 +1,8 @@
-//! The deletes of a transaction, held back until its commit: an insert of the same key turns one into an update.
+//! The deletes of a transaction, held back until its commit: an insert of the same key turns one into an
+//! update.
 //!
-//! The keys form a hash trie in a [`Buffer`]. It is never rehashed, its upper levels are the part in memory, and its entries
-//! lie in the order of their changes.
+//! The keys form a hash trie in a [`Buffer`]. It is never rehashed, its upper levels are the part in memory,
+//! and its entries lie in the order of their changes.
 
 use std::{io, num::NonZeroU64};
 
@@ -18,7 +19,8 @@ const ROW_AT: usize = 8 * FANOUT;
 const REMOVAL_AT: usize = ROW_AT + 16;
 const HEADER_BYTES: usize = ROW_AT + 29;
 
-/// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then deleted.
+/// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then
+/// deleted.
 pub type RowId = NonZeroU64;
 
 /// The changes behind the delete of a key.
@@ -82,8 +84,8 @@ impl<B: Buffer> Deletes<B> {
         self.popped = 0;
     }
 
-    /// Takes a key from a row, and with a `cause` holds back its delete. Returns false, and does nothing, if the transaction has
-    /// given the key to another row.
+    /// Takes a key from a row, and with a `cause` holds back its delete. Returns false, and does nothing, if
+    /// the transaction has given the key to another row.
     pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
         match (self.find(key)?, cause) {
             (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
@@ -103,8 +105,8 @@ impl<B: Buffer> Deletes<B> {
         Ok(Some(removal))
     }
 
-    /// Cancels the held removal of a key that is written. With the number of its `change`, the write is also remembered for a later
-    /// delete of the key's former row.
+    /// Cancels the held removal of a key that is written. With the number of its `change`, the write is also
+    /// remembered for a later delete of the key's former row.
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<()> {
         match (self.find(key)?, change) {
             (Lookup::Found { at, .. }, _) => self.set_row(at, Some(new)),

@@ -1,9 +1,12 @@
-//! PURE: turns the row changes of one transaction into records, by relating the changes of each key to each other.
+//! PURE: turns the row changes of one transaction into records, by relating the changes of each key to each
+//! other.
 //!
-//! Deletes wait for the commit, and a later write of the same key cancels one. So a block list that a transaction empties and fills
-//! again is never empty in the map. The versions of a row wait too, so that models see only committed values.
+//! Deletes wait for the commit, and a later write of the same key cancels one. So a block list that a
+//! transaction empties and fills again is never empty in the map. The versions of a row wait too, so that
+//! models see only committed values.
 //!
-//! The source of PostgreSQL and the simulator both run it. Its only I/O goes through the [`Buffer`] that they give it.
+//! The source of PostgreSQL and the simulator both run it. Its only I/O goes through the [`Buffer`] that they
+//! give it.
 //!
 //! | module | subject |
 //! |---|---|
@@ -49,7 +52,8 @@ pub struct Reconciler<I, B> {
     /// The records of the changes so far.
     pub queue: Queue<I>,
     deletes: Deletes<B>,
-    /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for itself.
+    /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for
+    /// itself.
     holds_updates: bool,
     /// Whether inserts wait for such updates too, because the first write of an event fixes its values.
     holds_inserts: bool,
@@ -58,7 +62,8 @@ pub struct Reconciler<I, B> {
 }
 
 impl<I: Mapped, B: Buffer> Reconciler<I, B> {
-    /// Queues the records after `start`. `shares_keys` says whether several rows of the table may have one key in the map.
+    /// Queues the records after `start`. `shares_keys` says whether several rows of the table may have one
+    /// key in the map.
     pub fn new(mapping: &Mapping, start: Offset, shares_keys: bool, buffer: B) -> Self {
         let holds_updates = mapping.is_put() && mapping.reader_of(Part::Id).is_none();
         Reconciler {
@@ -126,7 +131,8 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
                 && transition == Transition::Filter
                 && let Some(key) = change.key(new, old)
             {
-                // The update has no record. Still, a row that its own transaction takes out of `where` again is no event.
+                // The update has no record. Still, a row that its own transaction takes out of `where` again
+                // is no event.
                 self.queue.versions.hold(key, item.offset(), transition);
             }
         }
@@ -157,14 +163,16 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
         Ok(false)
     }
 
-    /// Whether an update leaves out a value that may have changed while this transaction had the row outside `where`.
+    /// Whether an update leaves out a value that may have changed while this transaction had the row outside
+    /// `where`.
     fn returns_incomplete(&self, removal: Option<&Decoded>, write: Option<&Decoded>) -> io::Result<bool> {
         let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
         let old_key = removal.map_or(key, |removal| &removal.key);
         Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
     }
 
-    /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has the key by now.
+    /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has
+    /// the key by now.
     fn vacate(
         &mut self,
         change: &impl TupleChange,

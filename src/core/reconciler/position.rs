@@ -1,7 +1,8 @@
 //! The offsets of changes.
 //!
-//! An offset is *(commit LSN, index in the transaction)*. `(L, 0)` is the place before every transaction that commits at or after
-//! `L`, so the major part of any offset is an LSN from which the server can stream, and which it may be told as flushed.
+//! An offset is *(commit LSN, index in the transaction)*. `(L, 0)` is the place before every transaction that
+//! commits at or after `L`, so the major part of any offset is an LSN from which the server can stream, and
+//! which it may be told as flushed.
 
 use embergrid_base::types::Offset;
 
@@ -23,7 +24,8 @@ pub fn offset(commit_lsn: u64, change: u64, step: Step) -> Offset {
     Offset { major: commit_lsn, minor: change * STEPS + step as u64 }
 }
 
-/// The offset of a delete that was held back: after all other changes of its transaction, and the same whenever that is read.
+/// The offset of a delete that was held back: after all other changes of its transaction, and the same
+/// whenever that is read.
 pub(super) fn held_offset(commit_lsn: u64, change: u64) -> Offset {
     offset(commit_lsn, CHANGES + change, Step::Remove)
 }

@@ -1,4 +1,5 @@
-//! The output queue of a replication stream. It skips the records that were read before, and keeps those of held [`Versions`].
+//! The output queue of a replication stream. It skips the records that were read before, and keeps those of
+//! held [`Versions`].
 
 use super::{Mapped, versions::Versions};
 use embergrid_base::types::Offset;
@@ -33,7 +34,8 @@ impl<I: Mapped> Queue<I> {
         self.reached = self.reached.max(offset);
     }
 
-    /// Counts a change of this size. Returns whether the held versions have waited for too many, and must be released first.
+    /// Counts a change of this size. Returns whether the held versions have waited for too many, and must be
+    /// released first.
     pub fn count_change(&mut self, bytes: usize) -> bool {
         self.versions.count(bytes)
     }

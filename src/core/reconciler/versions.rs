@@ -1,6 +1,8 @@
-//! The row versions of a transaction, held back until its commit, so that windows, models and rules see only committed values.
+//! The row versions of a transaction, held back until its commit, so that windows, models and rules see only
+//! committed values.
 //!
-//! Each version takes the values of its row's last one, and stays a record. So no offset depends on what was held.
+//! Each version takes the values of its row's last one, and stays a record. So no offset depends on what was
+//! held.
 
 use super::Mapped;
 use crate::{mapping::Decoded, partition::RecordOp};
@@ -81,7 +83,8 @@ fn is_same_row(earlier: &Version, later: &Version) -> bool {
         && matches!(later.transition, Transition::Update | Transition::Filter)
 }
 
-/// Gives the versions of one row the values of the last whole one, or drops them if no commit shows the row within `where`.
+/// Gives the versions of one row the values of the last whole one, or drops them if no commit shows the row
+/// within `where`.
 fn settle(row: &[Version], items: &mut [impl Mapped]) {
     let is_hidden = matches!(
         row,
@@ -151,7 +154,8 @@ mod tests {
         }
     }
 
-    /// The records for changes of keys to rows: `+` marks a put, `-` a dropped record, and the row `!` is invalid.
+    /// The records for changes of keys to rows: `+` marks a put, `-` a dropped record, and the row `!` is
+    /// invalid.
     fn released(changes: &[(i64, Transition, &'static str)]) -> String {
         let mut versions = Versions::default();
         let mut items = Vec::new();

@@ -22,7 +22,8 @@ pub(super) enum Logged<E = Entry> {
     Anchor,
     /// The replica is given up.
     Discard,
-    /// The commit point has moved on without another entry. It names the last record of the chain, and is no part of it.
+    /// The commit point has moved on without another entry. It names the last record of the chain, and is no
+    /// part of it.
     Committed(Seq),
 }
 

@@ -17,8 +17,8 @@ pub enum File {
     NextManifest,
     /// The snapshot that is being written.
     NextSnapshot,
-    /// The synced end of the log. It is stored outside the directory, so that it also exposes an old copy of the whole
-    /// directory.
+    /// The synced end of the log. It is stored outside the directory, so that it also exposes an old copy of
+    /// the whole directory.
     Watermark,
 }
 
@@ -31,7 +31,8 @@ pub struct Space {
     pub total: u64,
 }
 
-/// A directory. File contents survive a loss of power after [`Disk::sync`], file names after [`Disk::sync_directory`].
+/// A directory. File contents survive a loss of power after [`Disk::sync`], file names after
+/// [`Disk::sync_directory`].
 pub trait Disk: Send + Sync {
     /// The files, with their lengths.
     fn list(&self) -> io::Result<Vec<(File, u64)>>;

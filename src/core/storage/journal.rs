@@ -32,8 +32,8 @@ impl Journal {
         Journal { storage, open: OpenWrites::default(), writes: Vec::new() }
     }
 
-    /// Logs what the worker has appended, with one write, and hands it the receipts that are due. True if there were any: the
-    /// worker may have more to do then. Call it before [`Worker::flush`].
+    /// Logs what the worker has appended, with one write, and hands it the receipts that are due. True if
+    /// there were any: the worker may have more to do then. Call it before [`Worker::flush`].
     pub fn commit(&mut self, now: Now, worker: &mut Worker, effects: &mut Vec<Effect>) -> bool {
         self.write(worker);
         let durable = self.storage.durable();
@@ -57,7 +57,8 @@ impl Journal {
         worker: &mut Worker,
         effects: &mut Vec<Effect>,
     ) {
-        // It must have exactly the entries that the chain has. A core that has appended some since its last tick is due.
+        // It must have exactly the entries that the chain has. A core that has appended some since its last
+        // tick is due.
         worker.handle(now, Input::Tick, effects);
         self.write(worker);
         if let Some(snapshot) = worker.snapshot(partition) {

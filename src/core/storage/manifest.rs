@@ -1,4 +1,5 @@
-//! The manifest: the files that there must be, and whether a restart of the machine may have cut the log short.
+//! The manifest: the files that there must be, and whether a restart of the machine may have cut the log
+//! short.
 
 use std::{collections::BTreeMap, io, ops::Range};
 
@@ -22,12 +23,14 @@ pub(super) struct Manifest {
     /// Nothing was acknowledged before it was synced.
     pub(super) is_synced: bool,
     pub(super) segments: Segments,
-    /// Earlier segments are kept for subscriptions only, and may be deleted at any time, unless they are held.
+    /// Earlier segments are kept for subscriptions only, and may be deleted at any time, unless they are
+    /// held.
     pub(super) recover_from: u32,
     /// The segments that damaged partitions would need after a repair.
     pub(super) held: Range<u32>,
     pub(super) snapshots: BTreeMap<PartitionId, Saved>,
-    /// The last enforced purge. Bytes that recovery cannot read count as entries of this version, so the next purge deletes them.
+    /// The last enforced purge. Bytes that recovery cannot read count as entries of this version, so the next
+    /// purge deletes them.
     pub(super) enforced: CatalogVersion,
 }
 

@@ -15,7 +15,8 @@ pub struct Options {
     pub durability: Durability,
     /// The length at which a segment is sealed.
     pub segment_bytes: u64,
-    /// The log that recovery has to read may grow to this, or to twice the snapshots, before they are renewed.
+    /// The log that recovery has to read may grow to this, or to twice the snapshots, before they are
+    /// renewed.
     pub recovery_bytes: u64,
     /// The retention of older segments for subscriptions, in milliseconds.
     pub retain_ms: i64,

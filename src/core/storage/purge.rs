@@ -1,7 +1,7 @@
 //! Purges on disk (protocol rule 96).
 //!
-//! The manifest records the age of each file's contents, as a catalog version. All work follows from comparing that with the
-//! catalog, so a purge needs no record of its progress, and goes on after a restart.
+//! The manifest records the age of each file's contents, as a catalog version. All work follows from
+//! comparing that with the catalog, so a purge needs no record of its progress, and goes on after a restart.
 
 use std::io;
 
@@ -37,7 +37,8 @@ pub enum PurgeProgress {
 }
 
 impl Storage {
-    /// The progress of a purge. Ask the workers first: a replica that has not applied it may still write older data.
+    /// The progress of a purge. Ask the workers first: a replica that has not applied it may still write
+    /// older data.
     pub fn purge_progress(&self, purge: CatalogVersion) -> PurgeProgress {
         if self.failure().is_none() && self.check(self.has_purged(purge)) == Some(true) {
             return PurgeProgress::Done;
@@ -71,7 +72,8 @@ impl Storage {
         Ok(is_purged)
     }
 
-    /// Whether the open segment is to be sealed because a purge will delete it. Subscribers keep the entries that follow.
+    /// Whether the open segment is to be sealed because a purge will delete it. Subscribers keep the entries
+    /// that follow.
     pub(super) fn seals_for_purge(&self, begun: CatalogVersion, now: Timestamp) -> bool {
         if self.log.lock().oldest >= begun {
             return false;
@@ -80,8 +82,8 @@ impl Storage {
         last.is_none_or(|last| has_passed(self.options.purge_grace_ms / SEALS_PER_GRACE, last.at, now))
     }
 
-    /// Finds the segments to purge. One that got old entries late, as for a learner, also has recent entries of other partitions,
-    /// so each has a grace period of its own.
+    /// Finds the segments to purge. One that got old entries late, as for a learner, also has recent entries
+    /// of other partitions, so each has a grace period of its own.
     pub(super) fn advance_horizon(&self, enforced: CatalogVersion, now: Timestamp) -> io::Result<()> {
         let last = self.manifest.lock().segments.iter().rev().find_map(|(number, sealed)| {
             let old = sealed.filter(|sealed| sealed.oldest < enforced)?;
@@ -105,7 +107,8 @@ impl Storage {
     }
 }
 
-/// Whether so many milliseconds have passed. A purge does not wait for a clock that is unknown, or was set back.
+/// Whether so many milliseconds have passed. A purge does not wait for a clock that is unknown, or was set
+/// back.
 fn has_passed(ms: u64, since: Timestamp, now: Timestamp) -> bool {
     now == Timestamp::UNKNOWN || now.0.abs_diff(since.0) >= ms
 }

@@ -9,8 +9,8 @@
 //! body checksum (4)     XXH3
 //! ```
 //!
-//! Both checksums are seeded with the record's own address, so a record is valid only at that address. The header has
-//! its own, so that a damaged body is known to be of one partition.
+//! Both checksums are seeded with the record's own address, so a record is valid only at that address. The
+//! header has its own, so that a damaged body is known to be of one partition.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! The start (protocol rule 39): what the files have, and how far they can be trusted. Nothing is changed until the control group
-//! has recorded that, so a crash during a recovery leads to the same one again.
+//! The start (protocol rule 39): what the files have, and how far they can be trusted. Nothing is changed
+//! until the control group has recorded that, so a crash during a recovery leads to the same one again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,7 +107,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// Forgets the segments that were deleted in good order, and lists those that must have followed the manifest's last one.
+    /// Forgets the segments that were deleted in good order, and lists those that must have followed the
+    /// manifest's last one.
     fn list_segments(&mut self, synced: Option<Lsn>) {
         let manifest = &mut self.manifest;
         let listed = manifest.segments.keys().next_back().copied();
@@ -182,7 +183,8 @@ impl Recovery {
             log.slot(*partition).purged = replica.state.as_ref().map(Dormant::purged).unwrap_or_default();
             manifest.snapshots.entry(*partition).and_modify(|saved| saved.cut = saved.cut.max(replica.cut));
         }
-        // A repaired partition holds its segments until a snapshot has their records. That is urgent: nothing watches them.
+        // A repaired partition holds its segments until a snapshot has their records. That is urgent: nothing
+        // watches them.
         for slot in &mut log.slots {
             if let Some(first) = slot.pin.map(Lsn::segment).filter(|first| *first < manifest.recover_from) {
                 (slot.held, slot.is_due) = (Some(first..manifest.held.end), true);

@@ -66,8 +66,8 @@ impl RecoveredState {
         of_replicas.chain(&self.damage).map(|damage| damage.what.as_str()).collect()
     }
 
-    /// Holds the segments that a damaged replica may have records in, until it is replaced: somebody may yet repair them. A
-    /// partition without a trace may have been in the damaged part.
+    /// Holds the segments that a damaged replica may have records in, until it is replaced: somebody may yet
+    /// repair them. A partition without a trace may have been in the damaged part.
     pub(super) fn hold_damaged(&mut self, partitions: u16, segments: Range<u32>) {
         for partition in (0..partitions).map(PartitionId).filter(|_| self.damage.is_some()) {
             self.replicas
@@ -89,8 +89,9 @@ impl RecoveredState {
 }
 
 impl Recovery {
-    /// Recovers a share of the partitions. Shares may run in parallel: each reads the whole log, and decodes its own records.
-    /// `seed` is that of the [workers](crate::worker::Setup). `progress` hears the part that is done, from 0 to 1.
+    /// Recovers a share of the partitions. Shares may run in parallel: each reads the whole log, and decodes
+    /// its own records. `seed` is that of the [workers](crate::worker::Setup). `progress` hears the part that
+    /// is done, from 0 to 1.
     pub fn read(
         &self,
         is_mine: &dyn Fn(PartitionId) -> bool,

@@ -1,5 +1,5 @@
-//! Repair of files that are deleted or truncated while the node runs (protocol rule 45). The rows are in memory, so new snapshots
-//! replace them.
+//! Repair of files that are deleted or truncated while the node runs (protocol rule 45). The rows are in
+//! memory, so new snapshots replace them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,8 @@ const END_BYTES: u64 = 4 << 10;
 pub(super) struct SegmentWatch {
     /// The end of the log at the last look, and the bytes before it.
     end: Option<(Lsn, Vec<u8>)>,
-    /// The segments that have lost bytes while they were open, until recovery no longer needs them. Their length may not tell.
+    /// The segments that have lost bytes while they were open, until recovery no longer needs them. Their
+    /// length may not tell.
     broken: BTreeSet<u32>,
 }
 
@@ -41,7 +42,8 @@ impl SegmentWatch {
 
 impl Storage {
     /// Looks for the files that a start would need, and returns those that are gone. Their partitions become
-    /// [due](Storage::due_snapshot). To be called about once a second, by the thread that calls [`Storage::upkeep`].
+    /// [due](Storage::due_snapshot). To be called about once a second, by the thread that calls
+    /// [`Storage::upkeep`].
     pub fn repair(&self, now: Timestamp) -> Vec<File> {
         if self.failure().is_some() {
             return Vec::new();
@@ -84,8 +86,8 @@ impl Storage {
         Ok(lost)
     }
 
-    /// Those of these snapshots that are still wanted and current. A new one, which may be shorter, gets its name before the
-    /// manifest knows of it.
+    /// Those of these snapshots that are still wanted and current. A new one, which may be shorter, gets its
+    /// name before the manifest knows of it.
     fn not_replaced(&self, mut snapshots: BTreeMap<PartitionId, Saved>) -> impl Iterator<Item = PartitionId> {
         let mut log = self.log.lock();
         snapshots

@@ -33,7 +33,8 @@ impl Storage {
         entries
     }
 
-    /// The entries from the next point of the index back to the one that follows `after`, or as far as the disk has them.
+    /// The entries from the next point of the index back to the one that follows `after`, or as far as the
+    /// disk has them.
     fn read_span(&self, partition: PartitionId, after: Seq) -> Vec<Arc<Entry>> {
         let mut span: Vec<Arc<Entry>> = Vec::new();
         let Some(mut at) = self.log.lock().slot(partition).chain.as_ref().map(|chain| chain.after(after))

@@ -54,9 +54,9 @@ impl<'a> SegmentReader<'a> {
         Ok(None)
     }
 
-    /// The length of the segment without its torn end. A record is torn if the file ends in it or, after a restart of the machine,
-    /// if it has a sector of zeros (as in etcd's `isTornEntry`). Anything else that is wrong is damage, and stays for recovery to
-    /// find.
+    /// The length of the segment without its torn end. A record is torn if the file ends in it or, after a
+    /// restart of the machine, if it has a sector of zeros (as in etcd's `isTornEntry`). Anything else that
+    /// is wrong is damage, and stays for recovery to find.
     pub(super) fn untorn_length(&mut self, is_same_boot: bool) -> io::Result<u64> {
         let mut at = self.length.min(FIRST_OFFSET);
         loop {

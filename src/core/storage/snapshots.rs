@@ -109,8 +109,9 @@ impl Storage {
         }
     }
 
-    /// The partition whose snapshot is to be renewed next: one that has lost a file, one that has applied a purge since, or the one that
-    /// keeps the oldest segment, once that is purged or the log after it is too long. One that was not written since its snapshot keeps none.
+    /// The partition whose snapshot is to be renewed next: one that has lost a file, one that has applied a
+    /// purge since, or the one that keeps the oldest segment, once that is purged or the log after it is too
+    /// long. One that was not written since its snapshot keeps none.
     pub fn due_snapshot(&self) -> Option<PartitionId> {
         let log = self.log.lock();
         if log.is_closed {

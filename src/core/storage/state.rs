@@ -29,7 +29,8 @@ pub struct Storage {
     /// Never held during a sync: workers wait for it.
     pub(super) log: Mutex<Log>,
     pub(super) manifest: Mutex<Manifest>,
-    /// The device has the log before this. One sync at a time, because the system reports a failure only once.
+    /// The device has the log before this. One sync at a time, because the system reports a failure only
+    /// once.
     synced: Mutex<Lsn>,
     /// The same, for threads that must not wait for a sync.
     watermark: AtomicU64,
@@ -82,8 +83,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Group commit: syncs all that was appended. False if the disk is full or has failed. Afterwards, [`Journal`](super::Journal)s
-    /// may have receipts.
+    /// Group commit: syncs all that was appended. False if the disk is full or has failed. Afterwards,
+    /// [`Journal`](super::Journal)s may have receipts.
     pub fn sync(&self) -> bool {
         let mut synced = self.synced.lock();
         let mut log = self.log.lock();
@@ -140,12 +141,14 @@ impl Storage {
         Ok(())
     }
 
-    /// After a failure the system may have dropped what was not synced. The next start takes that for a loss of power.
+    /// After a failure the system may have dropped what was not synced. The next start takes that for a loss
+    /// of power.
     pub(super) fn record_failure(&self) {
         self.check(self.amend(|manifest| manifest.boot = None));
     }
 
-    /// Ends the log in good order: after this, a restart of the machine loses nothing. No other thread may wait for the disk.
+    /// Ends the log in good order: after this, a restart of the machine loses nothing. No other thread may
+    /// wait for the disk.
     pub fn close(&self, now: Timestamp) {
         self.log.lock().is_closed = true;
         self.sync();

@@ -17,7 +17,8 @@ use crate::catalog::{Purge, supervisor::DiskUse};
 const SCARCE_RESERVES: u64 = 4;
 
 impl Storage {
-    /// Seals and deletes segments, and measures what is left. To be called several times a second, by one thread.
+    /// Seals and deletes segments, and measures what is left. To be called several times a second, by one
+    /// thread.
     pub fn upkeep(&self, now: Timestamp, purge: &Purge) -> DiskUse {
         if self.failure().is_some() {
             self.record_failure();
@@ -78,11 +79,13 @@ impl Storage {
         })
     }
 
-    /// Deletes the released segments that are purged or past their retention. It writes nothing, so it works on a full disk.
+    /// Deletes the released segments that are purged or past their retention. It writes nothing, so it works
+    /// on a full disk.
     fn delete(&self, now: Timestamp) -> io::Result<()> {
         let purged = self.log.lock().horizon.segment;
         let mut manifest = self.manifest.lock();
-        // The retention of a segment that was sealed without cluster time, as at the start, counts from when that is known.
+        // The retention of a segment that was sealed without cluster time, as at the start, counts from when
+        // that is known.
         let sealed = manifest.segments.values_mut().flatten();
         sealed.filter(|sealed| sealed.at == Timestamp::UNKNOWN).for_each(|sealed| sealed.at = now);
         for (oldest, sealed) in manifest.segments_needed(false).collect::<Vec<_>>() {

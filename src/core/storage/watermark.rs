@@ -1,6 +1,8 @@
-//! The watermark (protocol rule 45): the synced end of the log, recorded outside of it. A log that ends earlier is damaged.
+//! The watermark (protocol rule 45): the synced end of the log, recorded outside of it. A log that ends
+//! earlier is damaged.
 //!
-//! It is overwritten in place, and no write waits for it: a watermark that is old, torn or missing only proves less.
+//! It is overwritten in place, and no write waits for it: a watermark that is old, torn or missing only
+//! proves less.
 
 use std::io;
 

@@ -11,8 +11,8 @@ use embergrid_base::types::affinity_of;
 /// The most rows that a reader copies under one lock, so that a large entity does not hold up writes.
 const CHUNK_ROWS: usize = 256;
 
-/// A B-tree of row handles, in which the rows of an entity are neighbours. A change takes logarithmic time, however many rows the
-/// entity has.
+/// A B-tree of row handles, in which the rows of an entity are neighbours. A change takes logarithmic time,
+/// however many rows the entity has.
 #[derive(Default)]
 pub struct AffinityIndex(RwLock<BTreeSet<Entry>>);
 

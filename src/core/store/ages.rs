@@ -1,6 +1,7 @@
 //! Row ages for `max_idle`, as in the CLOCK algorithm: a sweep raises a row's age, and an access resets it.
 //!
-//! An access reads no clock and allocates nothing. Ages are not replicated: they belong to one tenure of a primary.
+//! An access reads no clock and allocates nothing. Ages are not replicated: they belong to one tenure of a
+//! primary.
 
 use hashbrown::HashTable;
 use parking_lot::Mutex;

@@ -1,4 +1,5 @@
-//! Reference-counted bytes behind a handle of one word. This is the only module with manual memory management.
+//! Reference-counted bytes behind a handle of one word. This is the only module with manual memory
+//! management.
 //!
 //! ```text
 //! holders (4)    reference count
@@ -11,8 +12,9 @@
 //! --bench memory`).
 //!
 //! Why it is sound:
-//! 1. The length and the bytes are written before the first handle exists. Later, the bytes are written only through an
-//!    exclusive borrow of the only handle, after all reads through former ones. So any thread may read through its handle.
+//! 1. The length and the bytes are written before the first handle exists. Later, the bytes are written only
+//!    through an exclusive borrow of the only handle, after all reads through former ones. So any thread may
+//!    read through its handle.
 //! 2. `holders` is the number of handles: [`CountedBytes::new`] makes the first one, and others are clones. A
 //!    count that could overflow aborts the process. So it becomes 0 when the last handle is dropped, and not
 //!    before.
@@ -44,7 +46,8 @@ struct Head {
 /// A handle. A clone refers to the same memory.
 pub(super) struct CountedBytes(NonNull<Head>);
 
-// SAFETY: by 1 only `holders` changes while handles are shared, and it is atomic; by 3 any thread may drop the last handle.
+// SAFETY: by 1 only `holders` changes while handles are shared, and it is atomic; by 3 any thread may drop
+// the last handle.
 unsafe impl Send for CountedBytes {}
 // SAFETY: as above.
 unsafe impl Sync for CountedBytes {}
@@ -59,8 +62,8 @@ impl CountedBytes {
         // SAFETY: the size of the layout is not zero, since it includes the head.
         let memory = unsafe { alloc::alloc(layout) };
         let Some(head) = NonNull::new(memory.cast::<Head>()) else { alloc::handle_alloc_error(layout) };
-        // SAFETY: the memory is new, so it is not shared and overlaps no part. It is aligned for a head, and is
-        // large enough for the head and all parts after it.
+        // SAFETY: the memory is new, so it is not shared and overlaps no part. It is aligned for a head, and
+        // is large enough for the head and all parts after it.
         unsafe {
             head.write(Head { holders: AtomicU32::new(1), len });
             let mut end = head.add(1).cast::<u8>();
@@ -83,7 +86,8 @@ impl CountedBytes {
     /// The bytes, to be changed, if there is no other handle.
     pub(super) fn get_mut(&mut self) -> Option<&mut [u8]> {
         let len = self.head().len as usize;
-        // SAFETY: as in `deref`. This is the only handle, and it can be neither read nor cloned during this borrow.
+        // SAFETY: as in `deref`. This is the only handle, and it can be neither read nor cloned during this
+        // borrow.
         self.is_unique().then(|| unsafe { slice::from_raw_parts_mut(self.0.add(1).cast().as_ptr(), len) })
     }
 
@@ -104,8 +108,8 @@ impl Deref for CountedBytes {
 
     fn deref(&self) -> &[u8] {
         let len = self.head().len as usize;
-        // SAFETY: `new` has written `len` bytes after the head. By 1 they do not change during this borrow, and by 2 they live
-        // as long as this handle. The pointer has the provenance of the whole allocation.
+        // SAFETY: `new` has written `len` bytes after the head. By 1 they do not change during this borrow,
+        // and by 2 they live as long as this handle. The pointer has the provenance of the whole allocation.
         unsafe { slice::from_raw_parts(self.0.add(1).cast().as_ptr(), len) }
     }
 }
@@ -189,7 +193,8 @@ mod tests {
         }
     }
 
-    /// A workload for the sanitizers too: the bytes are written as soon as another thread has dropped its handle.
+    /// A workload for the sanitizers too: the bytes are written as soon as another thread has dropped its
+    /// handle.
     #[test]
     fn only_the_last_handle_can_write() {
         let mut bytes = CountedBytes::new([&[0; 40]]);

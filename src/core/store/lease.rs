@@ -12,7 +12,8 @@ pub(super) struct Lease {
     pub(super) join: JoinId,
     pub(super) epoch: Epoch,
     until_us: AtomicU64,
-    /// The partition time since which the lease has been valid without a break. Rows that expire before it are overdue.
+    /// The partition time since which the lease has been valid without a break. Rows that expire before it
+    /// are overdue.
     serving_since: AtomicI64,
 }
 
@@ -34,8 +35,8 @@ impl Lease {
         self.serving_since.store(time.0, Ordering::Release);
     }
 
-    /// Whether a row is overdue (protocol rule 108). The records of hidden tables never are: window states, for example, have
-    /// an expiry time that no entry keeps to.
+    /// Whether a row is overdue (protocol rule 108). The records of hidden tables never are: window states,
+    /// for example, have an expiry time that no entry keeps to.
     #[inline]
     pub(super) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
         row.expires_before(self.serving_since()) && table < MapId::HIDDEN

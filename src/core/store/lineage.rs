@@ -6,8 +6,8 @@
 //! count (1)         bits 0..=6: the number of entries; then NOTES
 //! ```
 //!
-//! The note of a refusal is its reason. That of a score has the row version that was scored (8) if the score was kept, and
-//! then the revision that owes the row reasons (4), if one does.
+//! The note of a refusal is its reason. That of a score has the row version that was scored (8) if the score
+//! was kept, and then the revision that owes the row reasons (4), if one does.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -26,8 +26,8 @@ const DECISIVE: u32 = 1 << 31;
 /// The most bindings whose scores one row can have.
 pub const MAX_LINEAGE: usize = !NOTES as usize;
 
-/// The origin of a score in the row. The score was computed from the values that the row has: a write that changes what the
-/// binding reads voids it (protocol rule 57), or marks it as stale.
+/// The origin of a score in the row. The score was computed from the values that the row has: a write that
+/// changes what the binding reads voids it (protocol rule 57), or marks it as stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lineage<'a> {
     /// The binding.
@@ -40,17 +40,19 @@ pub struct Lineage<'a> {
     pub job: Option<JobId>,
     /// The row version that was scored, if later writes have kept the score.
     pub kept_from: Option<RowVersion>,
-    /// The reason why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255 bytes.
+    /// The reason why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255
+    /// bytes.
     pub refusal: Option<&'a str>,
-    /// The revision of the binding that has yet to explain the row (protocol rule 79). A job's score takes it over.
+    /// The revision of the binding that has yet to explain the row (protocol rule 79). A job's score takes it
+    /// over.
     pub owed_reasons: Option<u32>,
     /// Whether the rules that have decided the row read this score (protocol rule 78).
     pub is_decisive: bool,
 }
 
 impl<'a> Lineage<'a> {
-    /// A sentinel model version: the model cannot take the row, which is stored without the score. Only a job, or a
-    /// write that changes an input, tries it again (protocol rule 23).
+    /// A sentinel model version: the model cannot take the row, which is stored without the score. Only a
+    /// job, or a write that changes an input, tries it again (protocol rule 23).
     pub const REFUSED: u32 = 0;
 
     /// Of a score that a write has requested.
@@ -138,7 +140,8 @@ pub(super) fn entries_bytes(count: usize, with_job: bool) -> usize {
     count * if with_job { JOB_BYTES } else { PLAIN_BYTES }
 }
 
-/// Packs the lineage of up to [`MAX_LINEAGE`] bindings. That of a new row with one binding needs no allocation.
+/// Packs the lineage of up to [`MAX_LINEAGE`] bindings. That of a new row with one binding needs no
+/// allocation.
 #[inline]
 pub(super) fn pack(lineage: &[Lineage<'_>]) -> SmallVec<[u8; JOB_BYTES]> {
     match lineage {

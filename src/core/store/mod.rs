@@ -5,7 +5,8 @@
 //! - A [`Reader`] checks its lease after the read. It belongs to one tenure of a primary and cannot use the
 //!   lease of a later one. Before the read it checks that the tenure has had a lease at all: until then, a
 //!   new primary may lack rows that its predecessor has committed.
-//! - A [`Reader`] returns no *overdue* row: one whose expiry time had passed when the lease began, or came back after a lapse.
+//! - A [`Reader`] returns no *overdue* row: one whose expiry time had passed when the lease began, or came
+//!   back after a lapse.
 //! - No lock is held when a call returns: rows are returned as reference-counted handles.
 
 mod affinity_index;

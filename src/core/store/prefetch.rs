@@ -1,8 +1,9 @@
 //! Software prefetch for a batch of lookups.
 //!
-//! A lookup waits for memory several times: for the table, its shard, the slot, the bytes of the row. A CPU can wait for many
-//! addresses at once, but it does not look past the locks and atomic counters between two operations. So a caller that has many
-//! operations takes each of these steps for all of them (*group prefetching*: Chen, Ailamaki, Gibbons and Mowry, 2004).
+//! A lookup waits for memory several times: for the table, its shard, the slot, the bytes of the row. A CPU
+//! can wait for many addresses at once, but it does not look past the locks and atomic counters between two
+//! operations. So a caller that has many operations takes each of these steps for all of them (*group
+//! prefetching*: Chen, Ailamaki, Gibbons and Mowry, 2004).
 
 use embergrid_base::types::MapId;
 use smallvec::SmallVec;
@@ -21,13 +22,15 @@ pub(crate) fn prefetch_value<T>(value: &T) {
     prefetch_range(std::ptr::from_ref(value).cast(), size_of::<T>());
 }
 
-/// Asks the CPU to load a range of memory, which need not be valid. Stable Rust has that instruction only for x86.
+/// Asks the CPU to load a range of memory, which need not be valid. Stable Rust has that instruction only for
+/// x86.
 #[inline(always)]
 pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
     for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) + 1 {
         let _address = start.wrapping_add(bytes.saturating_sub(1).min(line * CACHE_LINE_BYTES));
         #[cfg(target_arch = "x86_64")]
-        // SAFETY: every x86-64 has SSE, and a prefetch has no effect that a program can observe, whatever its address.
+        // SAFETY: every x86-64 has SSE, and a prefetch has no effect that a program can observe, whatever its
+        // address.
         #[allow(unsafe_code)]
         unsafe {
             std::arch::x86_64::_mm_prefetch(_address.cast(), std::arch::x86_64::_MM_HINT_T0);
@@ -49,7 +52,8 @@ impl<'a> RowPrefetch<'a> {
         RowPrefetch { table, hash }
     }
 
-    /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and nothing else.
+    /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and
+    /// nothing else.
     pub(crate) fn prefetch_all(rows: &[Self]) {
         for batch in rows.chunks(PREFETCH_BATCH) {
             batch.iter().filter_map(|row| row.table.locate(row.hash)).for_each(prefetch_value);

@@ -1,4 +1,5 @@
-//! The records of an [outbox](embergrid_base::types::MapId::outbox), which mostly come and go in the order of their keys and versions.
+//! The records of an [outbox](embergrid_base::types::MapId::outbox), which mostly come and go in the order of
+//! their keys and versions.
 
 use std::{collections::VecDeque, mem};
 
@@ -64,7 +65,8 @@ impl RecordQueue {
 
     /// Removes the records up to a version, and passes each to `visit`.
     ///
-    /// Versions ascend with the keys, also across generations: one that inherits records begins above their seqs (protocol rule 41).
+    /// Versions ascend with the keys, also across generations: one that inherits records begins above their
+    /// seqs (protocol rule 41).
     pub(super) fn trim(&mut self, upto: RowVersion, mut visit: impl FnMut(Record)) {
         while let Some(first) = self.segments.front_mut() {
             let count = first.partition_point(|record| record.row_version() <= upto);

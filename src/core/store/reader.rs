@@ -20,7 +20,8 @@ pub enum NotServing {
     /// dropped.
     #[error("the partition does not have this map at its catalog version")]
     NoMap,
-    /// The read would include a row that expired before this primary got its lease, and is about to be removed.
+    /// The read would include a row that expired before this primary got its lease, and is about to be
+    /// removed.
     #[error("the partition is still removing rows that expired while it was unavailable")]
     Overdue,
 }
@@ -80,8 +81,8 @@ impl Reader {
         }
     }
 
-    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a client. Rows that
-    /// expire while the lease has lapsed count only once it is back.
+    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a
+    /// client. Rows that expire while the lease has lapsed count only once it is back.
     pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
         if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {

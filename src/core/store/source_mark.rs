@@ -1,7 +1,8 @@
 //! The eight bytes that a source may keep with a row.
 //!
-//! In a state map they tell a resync which rows its source has put (protocol rule 98). Events are never swept, so in an event map
-//! they hold the origin's position of the row's last label change instead (rule 97).
+//! In a state map they tell a resync which rows its source has put (protocol rule 98). Events are never
+//! swept, so in an event map they hold the origin's position of the row's last label change instead (rule
+//! 97).
 
 use embergrid_base::types::{ConnectorId, SplitId};
 
@@ -9,7 +10,8 @@ use embergrid_base::types::{ConnectorId, SplitId};
 const POSITION_BITS: u32 = 48;
 const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 
-/// The source that has put a row, and the split of that record, with the low 32 bits of each; or [a position](Self::at_position).
+/// The source that has put a row, and the split of that record, with the low 32 bits of each; or
+/// [a position](Self::at_position).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceMark {
     source: u32,
@@ -27,7 +29,8 @@ impl SourceMark {
         self.source == other.source
     }
 
-    /// Whether both are of one source, and this split was opened first. Splits are compared as serial numbers (RFC 1982).
+    /// Whether both are of one source, and this split was opened first. Splits are compared as serial numbers
+    /// (RFC 1982).
     pub(crate) fn precedes(self, other: SourceMark) -> bool {
         self.shares_source(other) && other.split.wrapping_sub(self.split).cast_signed() > 0
     }
@@ -38,7 +41,8 @@ impl SourceMark {
         Self::unpack(both.to_le_bytes())
     }
 
-    /// Whether both are positions of one source, and this one is earlier. Positions are compared as serial numbers too.
+    /// Whether both are positions of one source, and this one is earlier. Positions are compared as serial
+    /// numbers too.
     pub(crate) fn is_earlier_position(self, other: SourceMark) -> bool {
         let this = u64::from_le_bytes(self.pack());
         let other = u64::from_le_bytes(other.pack());

@@ -1,7 +1,7 @@
 //! A summary of the rows of a table that a primary has to come back to.
 //!
-//! Every replica maintains it with each change. So a new primary knows at once which shards it has to scan, and when, and does
-//! not visit the rows before it serves (protocol rules 23 and 24).
+//! Every replica maintains it with each change. So a new primary knows at once which shards it has to scan,
+//! and when, and does not visit the rows before it serves (protocol rules 23 and 24).
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -14,7 +14,8 @@ const NEVER: i64 = i64::MAX;
 
 /// The summary of one table. It changes only under the lock of the shard concerned.
 pub(super) struct Summary {
-    /// For each shard, a lower bound of the expiry times of its rows. A removal leaves it too low, until a scan corrects it.
+    /// For each shard, a lower bound of the expiry times of its rows. A removal leaves it too low, until a
+    /// scan corrects it.
     earliest_expiry: [AtomicI64; SHARDS],
     /// The number of rows that lack a score or its reasons. Only the writer changes it.
     incomplete_rows: AtomicU64,

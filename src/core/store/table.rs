@@ -27,7 +27,8 @@ pub(crate) const SHARDS: usize = 4;
 const MAX_IN_PLACE_BYTES: usize = 1_024;
 /// Smaller shards grow when they are full.
 const STAGGERED_BUCKETS: usize = 64;
-/// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take longer.
+/// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take
+/// longer.
 const SAMPLES: usize = 5;
 /// The number of random probes for those samples. One in ten finds a row; fewer, if many rows were removed.
 const PROBES: usize = 256;
@@ -49,7 +50,8 @@ impl KeyHash {
         self.0
     }
 
-    /// The index of the key's shard. A shard uses the highest seven bits and the lowest ones, so this takes the next highest.
+    /// The index of the key's shard. A shard uses the highest seven bits and the lowest ones, so this takes
+    /// the next highest.
     #[inline]
     pub(crate) fn shard(self) -> usize {
         ((self.0 << 7) >> (u64::BITS - SHARDS.ilog2())) as usize
@@ -84,7 +86,8 @@ pub(super) struct Table {
     uses: OnceLock<Uses>,
     /// None until the first sweep for idle rows.
     ages: OnceLock<Box<Ages>>,
-    /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or none.
+    /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or
+    /// none.
     records: OnceLock<Records>,
     /// An outbox has its records here instead.
     queue: Option<Box<RwLock<RecordQueue>>>,
@@ -205,13 +208,14 @@ impl Table {
         rows.filter(|row| ages.raise(self.seed.hash(row.key())) > max_age).collect()
     }
 
-    /// A row to evict: of a few random ones the one that was read least, and of those the one that was written first. None if
-    /// there are no rows.
+    /// A row to evict: of a few random ones the one that was read least, and of those the one that was
+    /// written first. None if there are no rows.
     pub(super) fn eviction_candidate(&self, mut random: u64) -> Option<Record> {
         let uses = self.uses.get_or_init(Uses::new);
         let mut samples: SmallVec<[Record; SAMPLES]> = SmallVec::new();
         for _ in 0..PROBES {
-            // A row is found by any hash that shares the few bits of it which the table keeps beside the slot.
+            // A row is found by any hash that shares the few bits of it which the table keeps beside the
+            // slot.
             random = xxh3_64_with_seed(&random.to_le_bytes(), self.seed.0);
             let shard = shard(self.records.get()?, KeyHash(random)).read();
             samples.extend(shard.get(random, |_| true).map(|(record, _)| record.clone()));
@@ -292,15 +296,16 @@ impl Table {
         shard.insert(hash.0, (record, SharedValue::new(())), |(stored, _)| self.seed.hash(stored.key()).0);
     }
 
-    /// Staggered growth. Partitions fill evenly, so all would rehash at the same moment. Instead each grows at its own load,
-    /// between seven eighths of its capacity and all of it.
+    /// Staggered growth. Partitions fill evenly, so all would rehash at the same moment. Instead each grows
+    /// at its own load, between seven eighths of its capacity and all of it.
     fn is_due_to_grow(&self, shard: &Shard) -> bool {
         let capacity = shard.buckets() / 8 * 7;
         let early = capacity * usize::from((self.seed.0 as u8).reverse_bits()) / 2_048;
         shard.buckets() >= STAGGERED_BUCKETS && shard.len() + early >= capacity
     }
 
-    /// Doubles a shard. Keys are in the records, which are prefetched: the table's own rehash would wait for one at a time.
+    /// Doubles a shard. Keys are in the records, which are prefetched: the table's own rehash would wait for
+    /// one at a time.
     #[cold]
     fn grow(&self, shard: &mut Shard) {
         let mut rest = std::mem::replace(shard, Shard::with_capacity(shard.buckets()))
@@ -356,8 +361,8 @@ impl Table {
         Some(copy.into_iter().map(|(record, _)| record).collect())
     }
 
-    /// The handles of all shards, each copied under its lock. The rows are prefetched in batches: raising their reference counts
-    /// would wait for one at a time.
+    /// The handles of all shards, each copied under its lock. The rows are prefetched in batches: raising
+    /// their reference counts would wait for one at a time.
     pub(super) fn rows(&self) -> Vec<Record> {
         if let Some(queue) = &self.queue {
             return queue.read().to_vec();
@@ -374,8 +379,8 @@ impl Table {
         rows
     }
 
-    /// Visits the rows of one shard under its lock, and returns their number. The scan also corrects the shard's earliest expiry
-    /// in the summary.
+    /// Visits the rows of one shard under its lock, and returns their number. The scan also corrects the
+    /// shard's earliest expiry in the summary.
     pub(super) fn scan_shard(&self, index: usize, mut visit: impl FnMut(&Record)) -> usize {
         let Some(shard) = self.records.get().and_then(|records| records.shards().get(index)) else {
             return 0;
@@ -400,7 +405,8 @@ impl Table {
         shard.len()
     }
 
-    /// Whether any row expires before `time`. Only the shards whose bounds allow that are searched, up to the first such row.
+    /// Whether any row expires before `time`. Only the shards whose bounds allow that are searched, up to the
+    /// first such row.
     pub(super) fn has_expiry_before(&self, time: Timestamp) -> bool {
         let Some(records) = self.records.get() else { return false };
         for (index, shard) in records.shards().iter().enumerate() {
@@ -434,10 +440,12 @@ fn shard(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
     &records.shards()[hash.shard()]
 }
 
-/// The rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference count of every row twice.
+/// The rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference count of every
+/// row twice.
 #[allow(unsafe_code)]
 fn rows_of(shard: &Shard) -> impl Iterator<Item = &Record> {
-    // SAFETY: the iterator and the references borrow the table, so it outlives them and does not change meanwhile.
+    // SAFETY: the iterator and the references borrow the table, so it outlives them and does not change
+    // meanwhile.
     unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) }
 }
 

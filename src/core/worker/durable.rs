@@ -1,4 +1,5 @@
-//! A worker on a node that keeps rows on disk: writes out, receipts in, and the copies that outlive their replicas.
+//! A worker on a node that keeps rows on disk: writes out, receipts in, and the copies that outlive their
+//! replicas.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ pub(super) enum LogReader {
 }
 
 impl Worker {
-    /// A worker whose replicas log their entries. `found` are its partitions on disk, each with its state if that can be read.
+    /// A worker whose replicas log their entries. `found` are its partitions on disk, each with its state if
+    /// that can be read.
     pub fn durable(setup: Setup, found: impl IntoIterator<Item = (PartitionId, Option<Dormant>)>) -> Self {
         let mut worker = Worker::new(setup);
         worker.is_durable = true;
@@ -44,7 +46,8 @@ impl Worker {
         worker
     }
 
-    /// Appends what this tick has to write to disk so far. Receipts come back as [`Input::Written`](super::Input::Written).
+    /// Appends what this tick has to write to disk so far. Receipts come back as
+    /// [`Input::Written`](super::Input::Written).
     pub fn take_writes(&mut self, writes: &mut Vec<(PartitionId, DiskWrite)>) {
         writes.append(&mut self.writes);
         for unit in &self.touched {
@@ -139,8 +142,8 @@ impl Worker {
         }
     }
 
-    /// For a unit without a replica: discards its copy unless this node is a former holder, and reports the copy if the
-    /// partition waits for that.
+    /// For a unit without a replica: discards its copy unless this node is a former holder, and reports the
+    /// copy if the partition waits for that.
     pub(super) fn tend_dormant(
         &mut self,
         now: Now,

@@ -30,8 +30,8 @@ pub enum Effect {
     WorkReply(Origin, Result<WorkReply, Error>),
     /// Compute reasons and hand them back as [`Input::Explained`](super::Input::Explained), without fail.
     Explain(PartitionId, ReasonsTask),
-    /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored), without fail while the replica
-    /// [wants](crate::partition::Core::wants) them.
+    /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored), without fail while the
+    /// replica [wants](crate::partition::Core::wants) them.
     Score(PartitionId, ScoreTask),
     /// Run a processor and hand its output back as [`Input::Invoked`](super::Input::Invoked), without fail.
     Invoke(PartitionId, Box<ProcessorTask>),
@@ -43,10 +43,11 @@ pub enum Effect {
     Read(PartitionId, Option<Reader>),
     /// Pass a delivery to a subscriber.
     Feed(feed::SubscriberId, feed::Delivery),
-    /// An entry is committed and applied here, whatever the replica's role. See [`Setup::reports_commits`](super::Setup::reports_commits).
+    /// An entry is committed and applied here, whatever the replica's role. See
+    /// [`Setup::reports_commits`](super::Setup::reports_commits).
     Committed(PartitionId, Arc<Entry>),
-    /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at once: done in the
-    /// worker's turn, it would delay heartbeats until the node is taken for dead.
+    /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at
+    /// once: done in the worker's turn, it would delay heartbeats until the node is taken for dead.
     Free(Box<Dormant>),
     /// Read entries from disk, and hand them back as [`Input::LogRead`](super::Input::LogRead).
     ReadLog(LogRead),
@@ -68,8 +69,8 @@ pub enum Effect {
     LinkTimeout,
 }
 
-/// A request that waited while its primary handed over its role (protocol rule 18). It is not resolved yet, and it
-/// keeps its id: a caller that cannot send it may refuse it as one for another primary.
+/// A request that waited while its primary handed over its role (protocol rule 18). It is not resolved yet,
+/// and it keeps its id: a caller that cannot send it may refuse it as one for another primary.
 #[derive(Clone, Debug)]
 pub struct Forward {
     /// The node of the new primary.

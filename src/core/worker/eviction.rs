@@ -1,12 +1,13 @@
 //! Eviction: caches pay for the writes to a full node.
 //!
-//! A worker keeps a balance in bytes for each full node. Bytes that its primaries commit to the node are debited, and
-//! bytes that they evict from it, or trim from outboxes, are credited. At the end of a tick they evict in turn, until
-//! every balance is positive. So a write is paid for by any cache in any partition of its worker, and is refused only
-//! while there is a debt.
+//! A worker keeps a balance in bytes for each full node. Bytes that its primaries commit to the node are
+//! debited, and bytes that they evict from it, or trim from outboxes, are credited. At the end of a tick they
+//! evict in turn, until every balance is positive. So a write is paid for by any cache in any partition of
+//! its worker, and is refused only while there is a debt.
 //!
-//! While a node stays full, every worker also evicts a little in the background. That makes up for fragmentation, and
-//! frees memory for the writes of other workers and for jobs, which do not begin on a full node.
+//! While a node stays full, every worker also evicts a little in the background. That makes up for
+//! fragmentation, and frees memory for the writes of other workers and for jobs, which do not begin on a full
+//! node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,8 +74,9 @@ impl Balances {
         self.bytes.iter().map(move |(node, bytes)| (*node, policy(*bytes)))
     }
 
-    /// Debits an entry that a unit has committed, by what it adds and no more. The system gets freed memory back only after
-    /// seconds, so the node may seem full for that long, and a surcharge would let fast writes drain the caches meanwhile.
+    /// Debits an entry that a unit has committed, by what it adds and no more. The system gets freed memory
+    /// back only after seconds, so the node may seem full for that long, and a surcharge would let fast
+    /// writes drain the caches meanwhile.
     pub(super) fn debit(&mut self, unit: usize, core: &Core, seq: Seq, added: usize) {
         if added > 0 {
             self.add(core.configuration(), -(added as i64 + ROW_OVERHEAD));
@@ -82,7 +84,8 @@ impl Balances {
         }
     }
 
-    /// Credits the events that an entry trims: they were debited with their rows, but stay only until they are delivered.
+    /// Credits the events that an entry trims: they were debited with their rows, but stay only until they
+    /// are delivered.
     pub(super) fn credit_trim(&mut self, core: &Core, trimmed: usize) {
         self.add(core.configuration(), trimmed as i64);
     }

@@ -1,8 +1,9 @@
 //! Routes the messages between the primaries of different partitions (protocol rules 59 to 65).
 //!
-//! Messages for the worker's own partitions are handled within the tick. The others go into the message of a link to their
-//! node, or by themselves on the connection of the links. That may stall for longer than a read can wait, so after a repeat both
-//! nodes use the connection of frames for a while. So does a node whose link has timed out.
+//! Messages for the worker's own partitions are handled within the tick. The others go into the message of a
+//! link to their node, or by themselves on the connection of the links. That may stall for longer than a read
+//! can wait, so after a repeat both nodes use the connection of frames for a while. So does a node whose link
+//! has timed out.
 
 use std::mem;
 
@@ -135,8 +136,8 @@ fn has_repeat(envelopes: &[Envelope]) -> bool {
 }
 
 impl Worker {
-    /// Handles the messages between this worker's own partitions, and the answers to them. [`Worker::flush`] does that too; a call
-    /// before it lets the writes that get their context be scored in the same tick.
+    /// Handles the messages between this worker's own partitions, and the answers to them. [`Worker::flush`]
+    /// does that too; a call before it lets the writes that get their context be scored in the same tick.
     pub fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while !self.router.own.is_empty() {
             let mut envelopes = mem::replace(&mut self.router.own, mem::take(&mut self.router.spare));

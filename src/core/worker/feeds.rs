@@ -1,8 +1,9 @@
 //! Serves the subscribers of a worker's partitions, without delaying its writes.
 //!
-//! The work of feeds runs on the thread that commits writes, so each tick has two step budgets for it: one for the inputs of
-//! subscribers, and one for the turns of feeds. Whatever exceeds them waits for the next tick, after the writes that have
-//! arrived meanwhile. After a failover, for example, thousands of subscribers reopen their partitions at the same time.
+//! The work of feeds runs on the thread that commits writes, so each tick has two step budgets for it: one
+//! for the inputs of subscribers, and one for the turns of feeds. Whatever exceeds them waits for the next
+//! tick, after the writes that have arrived meanwhile. After a failover, for example, thousands of
+//! subscribers reopen their partitions at the same time.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -41,8 +42,8 @@ pub(super) struct Feeds {
     input_steps: StepBudget,
     /// The units whose feeds have work, in the order of their turns.
     pub(super) published: VecDeque<usize>,
-    /// The partitions of each subscriber. They include those whose opening waits in `inputs`: if heartbeats left these out, the
-    /// subscribers of a busy worker would open them again and again.
+    /// The partitions of each subscriber. They include those whose opening waits in `inputs`: if heartbeats
+    /// left these out, the subscribers of a busy worker would open them again and again.
     partitions: BTreeMap<SubscriberId, PartitionSet>,
 }
 
@@ -65,7 +66,8 @@ impl Feeds {
 }
 
 impl Worker {
-    /// Handles the inputs of subscribers that had to wait, and tells subscribers what was committed, as far as the budgets go.
+    /// Handles the inputs of subscribers that had to wait, and tells subscribers what was committed, as far
+    /// as the budgets go.
     pub fn serve_feeds(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while !self.feeds.input_steps.is_exhausted()
             && let Some(input) = self.feeds.inputs.pop_front()
@@ -85,7 +87,8 @@ impl Worker {
         }
     }
 
-    /// Whether the last tick was too short for the work of the feeds. The next one may come at once, after others had their turn.
+    /// Whether the last tick was too short for the work of the feeds. The next one may come at once, after
+    /// others had their turn.
     pub fn has_feeds_left(&self) -> bool {
         !self.feeds.inputs.is_empty() || !self.feeds.published.is_empty()
     }
@@ -141,7 +144,8 @@ impl Worker {
         self.pass_events(unit, effects);
     }
 
-    /// Sends one heartbeat to each subscriber. The work does not depend on the number of partitions in which a subscriber waits.
+    /// Sends one heartbeat to each subscriber. The work does not depend on the number of partitions in which
+    /// a subscriber waits.
     pub(super) fn send_heartbeats(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let mut leased = PartitionSet::default();
         let mut bookmarks = Vec::new();
@@ -149,7 +153,8 @@ impl Worker {
 
         for unit in 0..self.units.len() {
             let Unit { partition, replica, .. } = &mut self.units[unit];
-            // A primary without a lease may have been replaced. Its silence makes the subscribers look for its successor.
+            // A primary without a lease may have been replaced. Its silence makes the subscribers look for
+            // its successor.
             let Some(replica) = replica.as_mut().filter(|replica| replica.is_leased(now.mono_us)) else {
                 continue;
             };

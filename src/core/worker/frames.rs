@@ -1,4 +1,5 @@
-//! The messages between nodes. The frames of one tick for another node are sent in one message, where they fit.
+//! The messages between nodes. The frames of one tick for another node are sent in one message, where they
+//! fit.
 
 use std::{mem, vec::Drain};
 
@@ -15,10 +16,11 @@ const MESSAGE_BYTES: usize = 4 << 20;
 /// A kind of traffic. Each has a connection of its own, so that a copy never delays a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of links, and
-    /// the messages between partitions.
+    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of
+    /// links, and the messages between partitions.
     Writes,
-    /// Frames, the heartbeats of idle links, and repeats between partitions. They must arrive even while [`Traffic::Writes`] stalls.
+    /// Frames, the heartbeats of idle links, and repeats between partitions. They must arrive even while
+    /// [`Traffic::Writes`] stalls.
     Replication,
     /// Parts of the copies that fill learners: large, and in no hurry.
     Fill,
@@ -40,7 +42,8 @@ pub enum PeerMessage {
 }
 
 impl PeerMessage {
-    /// Splits a message among the `workers` of the receiving node. `deliver` gets the number of a worker, and its part.
+    /// Splits a message among the `workers` of the receiving node. `deliver` gets the number of a worker, and
+    /// its part.
     pub fn route(mut self, workers: usize, mut deliver: impl FnMut(usize, PeerMessage)) {
         if let PeerMessage::Link(link) = &mut self
             && !link.envelopes.is_empty()
@@ -84,8 +87,8 @@ fn by_worker<T: Clone>(
 }
 
 impl Worker {
-    /// Hands out the messages of a tick. Those between partitions may be for this node. Keep those of one kind of traffic in order.
-    /// The caller may drop messages when its queues are full; the cores retransmit.
+    /// Hands out the messages of a tick. Those between partitions may be for this node. Keep those of one
+    /// kind of traffic in order. The caller may drop messages when its queues are full; the cores retransmit.
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
         // Batches first: a frame that overtakes the entries of its partition has them sent again.
         self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));

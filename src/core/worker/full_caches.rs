@@ -1,7 +1,8 @@
 //! Keeps each cache within its `max_memory` (protocol rule 109).
 //!
-//! A cache takes every write. At the end of the tick, the worker evicts what the node holds beyond its share. It begins with the
-//! partition that has most of the cache, because evicting from all partitions alike would empty the small ones if keys are skewed.
+//! A cache takes every write. At the end of the tick, the worker evicts what the node holds beyond its share.
+//! It begins with the partition that has most of the cache, because evicting from all partitions alike would
+//! empty the small ones if keys are skewed.
 
 use std::cmp::Reverse;
 

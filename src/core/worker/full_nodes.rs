@@ -35,9 +35,9 @@ impl FullNodes {
 }
 
 impl Worker {
-    /// Sets the limit of this worker's rows. Rows written since memory was measured count against it, so it holds at
-    /// any write rate. Once reached, it stays reached until another limit is measured: otherwise evictions, which free
-    /// what writes add, would notify all replicas twice a tick.
+    /// Sets the limit of this worker's rows. Rows written since memory was measured count against it, so it
+    /// holds at any write rate. Once reached, it stays reached until another limit is measured: otherwise
+    /// evictions, which free what writes add, would notify all replicas twice a tick.
     pub(super) fn limit_rows(&mut self, now: Now, bytes: u64, effects: &mut Vec<Effect>) {
         let reached = Some(bytes).filter(|_| self.rows.total() >= bytes || self.full.reached == Some(bytes));
         let before = std::mem::replace(&mut self.full.reached, reached);

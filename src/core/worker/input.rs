@@ -24,7 +24,8 @@ pub enum Input {
     Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
     /// Records that a source has read, and the recipient of the reply.
     Source(PartitionId, Origin, SourceBatch),
-    /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient failure.
+    /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient
+    /// failure.
     Explained(PartitionId, Ticket, Result<String>),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
@@ -36,14 +37,14 @@ pub enum Input {
     Placement(Arc<Catalog>),
     /// The maps and bindings, compiled. A version that is not newer than the present one is ignored.
     View(Arc<View>),
-    /// The control leader's lease for the partitions that this node holds alone. Only after the placement by which it was
-    /// granted: see [`Supervision`](super::supervision::Supervision).
+    /// The control leader's lease for the partitions that this node holds alone. Only after the placement by
+    /// which it was granted: see [`Supervision`](super::supervision::Supervision).
     Lease {
         /// Its end, on the clock of `mono_us`.
         until_us: u64,
     },
-    /// The nodes that have reached their memory limit, by their heartbeats. The entry for this node is ignored: see
-    /// [`Input::RowLimit`].
+    /// The nodes that have reached their memory limit, by their heartbeats. The entry for this node is
+    /// ignored: see [`Input::RowLimit`].
     Full(Arc<BTreeSet<NodeId>>),
     /// The disks of these nodes are full, by their heartbeats.
     FullDisks(Arc<BTreeSet<NodeId>>),

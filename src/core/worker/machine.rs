@@ -45,7 +45,8 @@ pub struct Setup {
     pub limits: Limits,
     /// The timeouts and intervals of replication.
     pub timing: Timing,
-    /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later ticks.
+    /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later
+    /// ticks.
     pub feed_steps: u64,
     /// Whether every entry is reported as [`Effect::Committed`], for an oracle.
     pub reports_commits: bool,
@@ -70,8 +71,8 @@ pub struct Worker {
     pub(super) rows: BytesPerUnit,
     /// The part of those that idempotency keys take.
     pub(super) keys: BytesPerUnit,
-    /// The bytes of the answers that are kept for retries. A backup has as many as its primary, which has a limit of its own: it
-    /// counts as none.
+    /// The bytes of the answers that are kept for retries. A backup has as many as its primary, which has a
+    /// limit of its own: it counts as none.
     pub(super) answers: BytesPerUnit,
     /// Its replicas log their entries.
     pub(super) is_durable: bool,
@@ -199,7 +200,8 @@ impl Worker {
         self.exchange(now, effects);
         self.flush_links(now, effects);
         self.flush_units(now, effects);
-        // Deliveries that have committed in the flush are acknowledged. More rounds could drain a whole backlog in one tick.
+        // Deliveries that have committed in the flush are acknowledged. More rounds could drain a whole
+        // backlog in one tick.
         self.exchange(now, effects);
         self.flush_units(now, effects);
         self.router.end_tick(now.mono_us, self.setup.me);
@@ -238,8 +240,8 @@ impl Worker {
         self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });
     }
 
-    /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is due. Feeds that are left
-    /// are another matter: see [`Worker::has_feeds_left`].
+    /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is
+    /// due. Feeds that are left are another matter: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
         if self.has_caches_to_shrink {
             return 0;
@@ -385,7 +387,8 @@ impl Worker {
         }
     }
 
-    /// Runs a step of a link on the core of a partition, if there is one. Its unit is flushed only after a commit, or for a write to disk.
+    /// Runs a step of a link on the core of a partition, if there is one. Its unit is flushed only after a
+    /// commit, or for a write to disk.
     #[inline]
     pub(super) fn with_core<T>(
         &mut self,

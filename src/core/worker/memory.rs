@@ -1,8 +1,8 @@
 //! Derives a node's headroom for rows and replicas from samples of its memory.
 //!
-//! The resident set size alone would keep a node full forever: the allocator reuses the memory of removed rows, but
-//! returns only pages that are entirely free. So removed rows count as free memory until the resident set size reflects
-//! them.
+//! The resident set size alone would keep a node full forever: the allocator reuses the memory of removed
+//! rows, but returns only pages that are entirely free. So removed rows count as free memory until the
+//! resident set size reflects them.
 
 use crate::catalog::supervisor::{Headroom, MemoryUse};
 
@@ -10,11 +10,13 @@ use crate::catalog::supervisor::{Headroom, MemoryUse};
 const PARTS: u64 = 32;
 /// A full node accepts rows again below this part. The hysteresis keeps it from flapping with every row.
 const ROWS_AGAIN: u64 = 31;
-/// No more replicas are placed from this part on: the copies under way, and the rows written meanwhile, need the rest.
+/// No more replicas are placed from this part on: the copies under way, and the rows written meanwhile, need
+/// the rest.
 const NO_REPLICAS: u64 = 30;
 /// And again below this part.
 const REPLICAS_AGAIN: u64 = 28;
-/// Above this part the memory of removed rows does not count as free: it lies between others, where new rows do not fit.
+/// Above this part the memory of removed rows does not count as free: it lies between others, where new rows
+/// do not fit.
 const FRAGMENTED: u64 = 34;
 
 /// The memory of a process at one moment, in bytes.

@@ -1,24 +1,27 @@
 //! PURE: the workers of a node, which own its replicas and dispatch the messages for them.
 //!
-//! Three state machines decide; threads, sockets, timers and models belong to their driver (a node's runtime, or the
-//! simulator's scheduler):
+//! Three state machines decide; threads, sockets, timers and models belong to their driver (a node's runtime,
+//! or the simulator's scheduler):
 //!
-//! - [`Worker`]: owns a share of the partitions. It feeds their cores, starts and drops replicas as the placement says, serves
-//!   subscriptions, and replicates their entries over one link to each other worker;
-//! - [`Supervision`](supervision::Supervision): connects the node's failure detector with its workers and its peers;
+//! - [`Worker`]: owns a share of the partitions. It feeds their cores, starts and drops replicas as the
+//!   placement says, serves subscriptions, and replicates their entries over one link to each other worker;
+//! - [`Supervision`](supervision::Supervision): connects the node's failure detector with its workers and its
+//!   peers;
 //! - [`Proposals`]: batches the configuration changes that the node's primaries propose.
 //!
 //! One tick of a worker:
 //!
-//! 1. [`Worker::handle`], once for each message, then [`Worker::exchange`]; scores that are there at once are handed back before
-//!    the tick ends; so are the receipts for [`Worker::take_writes`];
-//! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have to send;
-//! 3. [`Worker::send`]: one message for each link, and for each node one with its frames and one with its remaining exchanges;
+//! 1. [`Worker::handle`], once for each message, then [`Worker::exchange`]; scores that are there at once are
+//!    handed back before the tick ends; so are the receipts for [`Worker::take_writes`];
+//! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have
+//!    to send;
+//! 3. [`Worker::send`]: one message for each link, and for each node one with its frames and one with its
+//!    remaining exchanges;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
 //! Architecture invariants:
-//! - A replica lives exactly as long as the placement names it on this node, under one join id. Its rows outlive it while
-//!   the node is a former holder.
+//! - A replica lives exactly as long as the placement names it on this node, under one join id. Its rows
+//!   outlive it while the node is a former holder.
 //! - A placement reaches the workers before any lease that was granted by it.
 //! - Nothing here waits: what is lost on its way is repeated by the cores.
 

@@ -1,8 +1,10 @@
-//! Configuration changes on their way from a node's primaries to the control group: batched, each proposed once.
+//! Configuration changes on their way from a node's primaries to the control group: batched, each proposed
+//! once.
 //!
-//! A primary repeats its proposal while it has no answer. Where answers take long, one change is asked for many times by the time
-//! that a command leaves: it is proposed once all the same, for the longer an entry of the control log, the longer the next
-//! answer takes. A refusal goes back as often as the change was asked for: primaries count their proposals.
+//! A primary repeats its proposal while it has no answer. Where answers take long, one change is asked for
+//! many times by the time that a command leaves: it is proposed once all the same, for the longer an entry of
+//! the control log, the longer the next answer takes. A refusal goes back as often as the change was asked
+//! for: primaries count their proposals.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,9 +14,9 @@ use crate::{
 };
 use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId};
 
-/// The most commands in flight. Several are allowed because a primary that hands over serves nobody until that is
-/// decided, so it should not wait for earlier proposals. Changes that arrive at the limit are batched into the next
-/// command, so a few commands remove a hanging node from all its partitions.
+/// The most commands in flight. Several are allowed because a primary that hands over serves nobody until
+/// that is decided, so it should not wait for earlier proposals. Changes that arrive at the limit are batched
+/// into the next command, so a few commands remove a hanging node from all its partitions.
 const UNDER_WAY: usize = 4;
 
 /// A configuration change that a primary proposes.
@@ -81,8 +83,8 @@ impl Proposals {
         self.waiting.push(proposed);
     }
 
-    /// The next command to propose; none if nothing waits, or too many are under way. Call it again after each
-    /// [`add`](Self::add) and each [`settle`](Self::settle).
+    /// The next command to propose; none if nothing waits, or too many are under way. Call it again after
+    /// each [`add`](Self::add) and each [`settle`](Self::settle).
     pub fn next_command(&mut self, catalog: &Catalog) -> Option<(BatchId, Command)> {
         while self.under_way.len() < UNDER_WAY && !self.waiting.is_empty() {
             let count = self.waiting.len().min(MAX_CONFIGURATION_CHANGES);
@@ -162,7 +164,8 @@ impl Proposed {
         ConfigurationChange { partition, generation, epoch, step: change.step() }
     }
 
-    /// Whether the partition has moved on: the change will never take effect, and its primary learns why from the epoch.
+    /// Whether the partition has moved on: the change will never take effect, and its primary learns why from
+    /// the epoch.
     fn is_past(&self, catalog: &Catalog) -> bool {
         catalog
             .configuration(self.partition)

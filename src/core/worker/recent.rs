@@ -4,7 +4,8 @@ use super::Worker;
 use crate::store::Record;
 use embergrid_base::types::{MapId, PartitionId, Timestamp};
 
-/// The most changes that one request looks at, over all partitions of the cluster. The worker serves no write meanwhile.
+/// The most changes that one request looks at, over all partitions of the cluster. The worker serves no write
+/// meanwhile.
 const MAX_CHANGES: usize = 65_536;
 
 /// The newest writes to a map in one partition.
@@ -14,12 +15,14 @@ pub struct RecentWrites {
     pub partition: PartitionId,
     /// The partition time from which none is missing.
     pub since: Timestamp,
-    /// The rows as they were written, with their times, newest first. A row whose score came later is listed again with that.
+    /// The rows as they were written, with their times, newest first. A row whose score came later is listed
+    /// again with that.
     pub rows: Vec<(Timestamp, Record)>,
 }
 
 impl Worker {
-    /// The writes to a map from the time `since` on, for each partition that is served here. A busy partition gives its newest.
+    /// The writes to a map from the time `since` on, for each partition that is served here. A busy partition
+    /// gives its newest.
     pub fn recent_writes(&self, map: MapId, since: Timestamp) -> Vec<RecentWrites> {
         let max_changes = MAX_CHANGES / usize::from(self.placement.partition_count.max(1));
         let cores = self.units.iter().filter_map(|unit| Some(&unit.replica.as_ref()?.core));

@@ -1,7 +1,8 @@
-//! Connects a node's failure detector with its workers and its peers: heartbeats out, leases and placements in.
+//! Connects a node's failure detector with its workers and its peers: heartbeats out, leases and placements
+//! in.
 //!
-//! A lease for what a node holds alone counts only after the placement by which it was granted (protocol rule 14): the effects
-//! come in an order in which the workers hear of the placement first.
+//! A lease for what a node holds alone counts only after the placement by which it was granted (protocol rule
+//! 14): the effects come in an order in which the workers hear of the placement first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -184,7 +185,8 @@ impl Supervision {
         self.timekeeper.offset()
     }
 
-    /// Takes the wall clock as cluster time, on an operator's word. A majority of clocks overrules it at the next heartbeat.
+    /// Takes the wall clock as cluster time, on an operator's word. A majority of clocks overrules it at the
+    /// next heartbeat.
     pub fn trust_clock(&mut self, now: Now) {
         self.timekeeper.trust(now);
     }
@@ -204,7 +206,8 @@ impl Supervision {
         &self.memory
     }
 
-    /// Tells the other members which partitions this node leads and does not serve. To be called with every heartbeat.
+    /// Tells the other members which partitions this node leads and does not serve. To be called with every
+    /// heartbeat.
     pub fn report(&mut self, now: Now, unserved: &[PartitionId], effects: &mut Vec<Effect>) {
         if !unserved.is_empty() {
             self.reporting_until_us = now.mono_us + REPORT_US;
@@ -248,9 +251,9 @@ impl Supervision {
         &self.catalog
     }
 
-    /// The number of members, also those that are down: the last node of three must not believe its clock when it restarts first.
-    /// Of two, the one that stays has nobody else to wait for. Members that have left count too: they may have returned since
-    /// this node stored its catalog.
+    /// The number of members, also those that are down: the last node of three must not believe its clock
+    /// when it restarts first. Of two, the one that stays has nobody else to wait for. Members that have left
+    /// count too: they may have returned since this node stored its catalog.
     fn clocks_expected(&self) -> usize {
         match self.catalog.members().len() {
             2 if self.catalog.up().len() < 2 => 1,
@@ -308,8 +311,8 @@ impl Supervision {
         self.supervisor_effects = supervisor_effects;
     }
 
-    /// A lease for what this node holds alone. It counts for this start of the node only, and waits for the placement by which
-    /// it was granted.
+    /// A lease for what this node holds alone. It counts for this start of the node only, and waits for the
+    /// placement by which it was granted.
     fn take_grant(&mut self, grant: Grant, effects: &mut Vec<Effect>) {
         if grant.to != self.me || grant.incarnation != self.incarnation {
             return;

@@ -1,7 +1,8 @@
 //! Cluster time (protocol rule 55): the time of day that most clocks agree on.
 //!
-//! A node never dates anything by its wall clock. It adds an offset to its monotonic clock, and takes a new offset from the wall
-//! clocks with every heartbeat. So a wall clock that steps has no effect before it has been compared with the others.
+//! A node never dates anything by its wall clock. It adds an offset to its monotonic clock, and takes a new
+//! offset from the wall clocks with every heartbeat. So a wall clock that steps has no effect before it has
+//! been compared with the others.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +52,8 @@ impl Offset {
 pub struct ClockStatus {
     /// Its wall clock minus cluster time; none while it does not know cluster time.
     pub skew_ms: Option<i64>,
-    /// The lead of partition time over cluster time in the partitions that it leads, if it is more than clocks may differ.
+    /// The lead of partition time over cluster time in the partitions that it leads, if it is more than
+    /// clocks may differ.
     pub partitions_ahead_ms: Option<u64>,
 }
 
@@ -67,8 +69,9 @@ impl ClockStatus {
 pub struct Reading {
     wall: Timestamp,
     status: ClockStatus,
-    /// When the receiver sent the last heartbeat that has arrived, on its own monotonic clock. As in NTP, the round trip bounds
-    /// the age of the reading: one that has waited in a queue would look like a clock that is behind.
+    /// When the receiver sent the last heartbeat that has arrived, on its own monotonic clock. As in NTP, the
+    /// round trip bounds the age of the reading: one that has waited in a queue would look like a clock that
+    /// is behind.
     echo_us: Option<u64>,
 }
 
@@ -115,7 +118,8 @@ impl Timekeeper {
         self.peers.insert(from, Peer { sent_us, wall, status: reading.status, valid_until_us });
     }
 
-    /// Reads the wall clock, and recomputes cluster time. Returns by how much the wall clock has stepped, if it has.
+    /// Reads the wall clock, and recomputes cluster time. Returns by how much the wall clock has stepped, if
+    /// it has.
     pub(super) fn tick(&mut self, now: Now, members: usize) -> Option<i64> {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = self.choose_offset(own, now.mono_us, members);
@@ -149,8 +153,8 @@ impl Timekeeper {
         held.or(of_pair).unwrap_or(Offset::UNKNOWN)
     }
 
-    /// An operator vouches for the wall clock. A majority still overrules it, and a time that is known never moves forward by
-    /// it: that would expire rows.
+    /// An operator vouches for the wall clock. A majority still overrules it, and a time that is known never
+    /// moves forward by it: that would expire rows.
     pub(super) fn trust(&mut self, now: Now) {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = if self.offset == Offset::UNKNOWN { own } else { self.offset.min(own) };
@@ -215,8 +219,8 @@ mod tests {
             }
         }
 
-        /// Exchanges heartbeats for two seconds. Returns each node's errors against true time, none for an unknown time, in the
-        /// order in which it had them.
+        /// Exchanges heartbeats for two seconds. Returns each node's errors against true time, none for an
+        /// unknown time, in the order in which it had them.
         fn run(&mut self) -> Vec<Vec<Option<i64>>> {
             let members = self.keepers.len();
             let up: Vec<usize> = (0..members).filter(|node| !self.down.contains(node)).collect();

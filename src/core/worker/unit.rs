@@ -52,8 +52,8 @@ impl Replica {
         self.core.is_serving() && self.core.reader().check(now_us).is_ok()
     }
 
-    /// Hands an input to the feed. A subscription begins only at a primary with a valid lease: any other replica
-    /// may be behind, and would report an overrun to a subscriber that resumes from a later position.
+    /// Hands an input to the feed. A subscription begins only at a primary with a valid lease: any other
+    /// replica may be behind, and would report an overrun to a subscriber that resumes from a later position.
     pub(super) fn handle_feed(
         &mut self,
         input: feed::Input,

@@ -1,8 +1,9 @@
 //! The times at which the changes of a row's labels became known (protocol rule 67).
 //!
-//! A bank reports on Friday that a payment was charged back on Monday. The label's own time, Monday, places it in the windows. But
-//! the rows up to Friday were served without it, and a backfill must not show it to them. So the column [`LABELS_ADMITTED`] has
-//! the admission time of each change, in microseconds: `{"is_fraud":[1772960400000000]}`.
+//! A bank reports on Friday that a payment was charged back on Monday. The label's own time, Monday, places
+//! it in the windows. But the rows up to Friday were served without it, and a backfill must not show it to
+//! them. So the column [`LABELS_ADMITTED`] has the admission time of each change, in microseconds:
+//! `{"is_fraud":[1772960400000000]}`.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +20,8 @@ use embergrid_base::{
 use super::{Labels, Rewrite, Windows};
 use crate::rolling::Event;
 
-/// History may state an admission up to a day before the time of its row or label, which a correction may have moved. An earlier
-/// one most likely has the wrong unit.
+/// History may state an admission up to a day before the time of its row or label, which a correction may
+/// have moved. An earlier one most likely has the wrong unit.
 const MAX_EARLY_US: i64 = 86_400_000_000;
 
 /// The value of the column [`LABELS_ADMITTED`], by the names of the labels.
@@ -41,7 +42,8 @@ impl Admissions {
         })
     }
 
-    /// The admission time of each of a label's `changes`, in ascending order. A change that has none was known from its own time on.
+    /// The admission time of each of a label's `changes`, in ascending order. A change that has none was
+    /// known from its own time on.
     pub(super) fn times(&self, row: RowRef<'_>, label: BoolLabel, changes: &Changes) -> Vec<i64> {
         let stored = self.0.get(name(row, label)).map_or(&[][..], Vec::as_slice);
         let mut times = Vec::with_capacity(changes.0.len());
@@ -59,8 +61,8 @@ fn name<'a>(row: RowRef<'a>, label: BoolLabel) -> &'a str {
 }
 
 impl Labels {
-    /// Stores the admission times of the changes that a write makes. `value` is its packed row with the labels
-    /// [settled](Self::apply), and `now_us` is cluster time.
+    /// Stores the admission times of the changes that a write makes. `value` is its packed row with the
+    /// labels [settled](Self::apply), and `now_us` is cluster time.
     ///
     /// # Errors
     /// `invalid` if a row of history states times that are malformed or impossible.
@@ -131,7 +133,8 @@ impl Windows {
     }
 }
 
-/// Refuses an admission time that history states in `column` for a row or a label with this `time`, if it cannot be right.
+/// Refuses an admission time that history states in `column` for a row or a label with this `time`, if it
+/// cannot be right.
 pub fn check_admission(column: &str, stated_us: i64, time: Timestamp, now_us: i64) -> Result<()> {
     let fault = if stated_us > now_us.saturating_add(MAX_AHEAD_MS * 1_000).max(time.as_micros()) {
         "in the future".to_owned()

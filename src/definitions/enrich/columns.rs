@@ -21,11 +21,13 @@ use crate::{
     },
 };
 
-/// The schema of a file, which has its rolling features, with the columns of its context and its computed columns.
+/// The schema of a file, which has its rolling features, with the columns of its context and its computed
+/// columns.
 ///
 /// # Errors
-/// `not_found` if a looked-up map does not exist. `invalid` if a column has no type: its expression is wrong, it copies a column that
-/// the other map lacks, or it is part of a cycle. [`Enricher::compile`](super::Enricher::compile) checks the rest.
+/// `not_found` if a looked-up map does not exist. `invalid` if a column has no type: its expression is wrong,
+/// it copies a column that the other map lacks, or it is part of a cycle.
+/// [`Enricher::compile`](super::Enricher::compile) checks the rest.
 pub fn with_columns(
     schema: &Schema,
     key: Option<KeyKind>,
@@ -72,7 +74,8 @@ pub fn with_event_columns(schema: &Schema) -> Result<Schema> {
     extended(schema, vec![Column::derived(CORRECTED, Kind::Timestamp)])
 }
 
-/// The features whose values keep their [origins](crate::rolling::origin). Without other entities, a row's affinity says it all.
+/// The features whose values keep their [origins](crate::rolling::origin). Without other entities, a row's
+/// affinity says it all.
 fn traced<'a>(
     schema: &Schema,
     rolling: Option<&'a Rolling>,
@@ -83,7 +86,8 @@ fn traced<'a>(
     own.filter(|feature| copies_text(feature, schema)).chain(others.filter(|feature| is_copy(feature)))
 }
 
-/// Refuses a feature that reads a context column or one that is computed from it, which the scope does not have yet.
+/// Refuses a feature that reads a context column or one that is computed from it, which the scope does not
+/// have yet.
 fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichment) -> Result<()> {
     let fills = |section: &Section, name: &str| match section {
         Section::Windows(windows) => windows.active().any(|feature| feature.name == name),
@@ -136,8 +140,8 @@ pub(super) fn copied<'a>(lookup: &Lookup, other: MapShape<'a>, name: &str) -> Re
     Ok((at, &schema.columns()[at]))
 }
 
-/// Adds each computed column after those that it reads, because its type depends on theirs. Skips those that fail, and returns the
-/// first of their errors.
+/// Adds each computed column after those that it reads, because its type depends on theirs. Skips those that
+/// fail, and returns the first of their errors.
 fn with_computed(
     mut schema: Schema,
     key: Option<KeyKind>,

@@ -1,4 +1,5 @@
-//! Compiles the labels, the context and the computed columns of a map, and checks which columns each of them reads.
+//! Compiles the labels, the context and the computed columns of a map, and checks which columns each of them
+//! reads.
 
 use std::sync::Arc;
 
@@ -41,12 +42,12 @@ pub struct MapShape<'a> {
 pub type OtherMaps<'f, 'a> = &'f dyn Fn(&str) -> Result<MapShape<'a>>;
 
 impl Enricher {
-    /// Compiles the enrichment of a map whose schema has its columns (see [`with_columns`](super::with_columns)); none if it has
-    /// none.
+    /// Compiles the enrichment of a map whose schema has its columns (see
+    /// [`with_columns`](super::with_columns)); none if it has none.
     ///
     /// # Errors
-    /// `invalid` if an expression, of a rolling feature too, reads a column that it may not read, if an entity or a key has the
-    /// wrong type, or if a map cannot be looked up.
+    /// `invalid` if an expression, of a rolling feature too, reads a column that it may not read, if an
+    /// entity or a key has the wrong type, or if a map cannot be looked up.
     pub fn compile(map: MapShape<'_>, partitions: u16, other: OtherMaps<'_, '_>) -> Result<Option<Enricher>> {
         let enrichment = map.enrichment;
         let Some(schema) = map.schema.filter(|_| !enrichment.is_empty()) else { return Ok(None) };
@@ -201,8 +202,8 @@ impl Compiler<'_> {
         Ok((self.schema.require(&computed.name)?, expression))
     }
 
-    /// Features whose event is a label may read labels, and columns that are computed from written ones. `unseen` may not:
-    /// it also evaluates the row that is scored.
+    /// Features whose event is a label may read labels, and columns that are computed from written ones.
+    /// `unseen` may not: it also evaluates the row that is scored.
     fn check_features<'f>(
         &self,
         mut features: impl Iterator<Item = &'f Feature>,
@@ -253,8 +254,9 @@ impl Compiler<'_> {
     }
 }
 
-/// Refuses an aggregate over labels whose result may rest on any one old label, so that a single reversal would leave it unknown
-/// (protocol rule 94). `last` rests on the newest labels, which are kept individually. The tiles of labels have no weights for a half-life.
+/// Refuses an aggregate over labels whose result may rest on any one old label, so that a single reversal
+/// would leave it unknown (protocol rule 94). `last` rests on the newest labels, which are kept individually.
+/// The tiles of labels have no weights for a half-life.
 fn check_reversible(Feature { name, aggregate, arguments, .. }: &Feature) -> Result<()> {
     use Aggregate::{First, Max, Min, Quantile, Sequence};
     let aggregate = match (aggregate, arguments) {

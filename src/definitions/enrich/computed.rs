@@ -70,9 +70,10 @@ impl ComputedColumns {
         roots
     }
 
-    /// The packed row with the values of all computed columns. A column whose expression fails, or whose value the row cannot
-    /// hold, is null and missing, and is passed to `failed`. One that reads a missing value or makes NaN is missing too, whatever its result.
-    /// One that exceeds the row's step budget is missing and passed to `failed`, even if it gets a value for models.
+    /// The packed row with the values of all computed columns. A column whose expression fails, or whose
+    /// value the row cannot hold, is null and missing, and is passed to `failed`. One that reads a missing
+    /// value or makes NaN is missing too, whatever its result. One that exceeds the row's step budget is
+    /// missing and passed to `failed`, even if it gets a value for models.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -85,7 +86,8 @@ impl ComputedColumns {
     ) -> Result<Vec<u8>> {
         let mut computed = None::<Vec<u8>>;
         let steps = StepBudget::for_row();
-        // A missing column is evaluated again for the value that models get. That must not starve the other columns.
+        // A missing column is evaluated again for the value that models get. That must not starve the other
+        // columns.
         let substitute_steps = StepBudget::for_row();
         for (layer, program) in self.layers.iter().zip(&self.programs) {
             let before = computed.as_deref().unwrap_or(row);
@@ -121,7 +123,8 @@ struct Cell<'a> {
     is_missing: bool,
 }
 
-/// The row with these values. If it cannot hold them all, they are stored one by one, and the rest are missing.
+/// The row with these values. If it cannot hold them all, they are stored one by one, and the rest are
+/// missing.
 fn store(schema: &Schema, row: &[u8], cells: &[Cell<'_>], failed: &mut impl FnMut(usize)) -> Result<Vec<u8>> {
     with_cells(schema, row, cells).or_else(|_| {
         cells.iter().try_fold(row.to_vec(), |row, cell| {

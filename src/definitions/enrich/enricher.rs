@@ -43,8 +43,8 @@ pub struct ContextColumns {
     pub progress: usize,
 }
 
-/// The parts of a context that a row has, each as the id of the schema that added the last of them (protocol rule 67). A
-/// backfill adds the others.
+/// The parts of a context that a row has, each as the id of the schema that added the last of them (protocol
+/// rule 67). A backfill adds the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Its events were sent with the series that were added up to here.
@@ -102,8 +102,8 @@ impl Enricher {
         self.active().filter_map(|section| Some((section, section.windows()?)))
     }
 
-    /// The columns that a context column or a computed column is derived from directly, beside the event time and labels.
-    /// None for any other.
+    /// The columns that a context column or a computed column is derived from directly, beside the event time
+    /// and labels. None for any other.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let sections = self.active().filter(move |section| section.columns().any(|filled| filled == column));
         let context = sections.flat_map(move |section| {
@@ -119,7 +119,8 @@ impl Enricher {
         context.chain(computed.flat_map(|(_, expression)| expression.columns()))
     }
 
-    /// The written columns that its sections of windows read: their entities, and the values and conditions of their features.
+    /// The written columns that its sections of windows read: their entities, and the values and conditions
+    /// of their features.
     pub fn window_inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.windows().flat_map(|(section, windows)| {
             let values = self.computed.roots(windows.plan.inputs());
@@ -146,8 +147,9 @@ impl Enricher {
         Progress { sent: SchemaId((packed >> 32) as u32), filled: SchemaId(packed as u32) }
     }
 
-    /// The events of the creation of a row at `time`, with the series that were added after `added.start` and up to `added.end`.
-    /// An event that no series takes is left out. `failed` gets the column of each feature whose `where` fails.
+    /// The events of the creation of a row at `time`, with the series that were added after `added.start` and
+    /// up to `added.end`. An event that no series takes is left out. `failed` gets the column of each feature
+    /// whose `where` fails.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row.

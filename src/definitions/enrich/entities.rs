@@ -19,7 +19,8 @@ impl<'a> MapShape<'a> {
         self.schema.and_then(|schema| Some(schema.columns()[schema.affinity()?].name.as_str()))
     }
 
-    /// Compiles the features of its own entity; none without `[rolling]`. Their origins omit that entity, which never differs.
+    /// Compiles the features of its own entity; none without `[rolling]`. Their origins omit that entity,
+    /// which never differs.
     pub fn own_plan(self) -> Result<Option<Plan>> {
         self.rolling.map(|rolling| self.plan(rolling, None)).transpose()
     }

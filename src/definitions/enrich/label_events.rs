@@ -1,8 +1,9 @@
-//! The events of labels: one when a label turns true, and a reversal when it is taken back (protocol rules 66 and 94).
+//! The events of labels: one when a label turns true, and a reversal when it is taken back (protocol rules 66
+//! and 94).
 //!
-//! They are a function of the stored row, and a write sends the difference between the events of its two rows. So the live windows,
-//! a seed and a replay all count the same. That needs no record of earlier values, because only a correction can change a value
-//! that a label has been counted with.
+//! They are a function of the stored row, and a write sends the difference between the events of its two
+//! rows. So the live windows, a seed and a replay all count the same. That needs no record of earlier values,
+//! because only a correction can change a value that a label has been counted with.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +50,8 @@ impl Interval {
     }
 }
 
-/// The column [`LABELS_SENT`]: for each section, the partition time at which a write last sent it a label of the row.
+/// The column [`LABELS_SENT`]: for each section, the partition time at which a write last sent it a label of
+/// the row.
 struct SentTimes(BTreeMap<u8, i64>);
 
 impl SentTimes {
@@ -73,8 +75,8 @@ impl SentTimes {
 }
 
 impl Enricher {
-    /// The events of the labels of a stored row, each reversal after its label. `added`, `failed` and the errors are those of
-    /// [`Enricher::events`].
+    /// The events of the labels of a stored row, each reversal after its label. `added`, `failed` and the
+    /// errors are those of [`Enricher::events`].
     pub fn label_events(
         &self,
         (key, row): (&Key, RowRef<'_>),
@@ -121,8 +123,8 @@ impl Enricher {
         Ok(events)
     }
 
-    /// The `on` label that has fixed the label in `column`, such as a loss: it has been true in the row, and its windows read that
-    /// column. None if the column may still change, as a `bool` label always may.
+    /// The `on` label that has fixed the label in `column`, such as a loss: it has been true in the row, and
+    /// its windows read that column. None if the column may still change, as a `bool` label always may.
     pub fn label_that_fixes(&self, row: RowRef<'_>, column: usize) -> Option<BoolLabel> {
         if self.labels.dated(column).is_some() {
             return None;
@@ -141,7 +143,8 @@ impl Enricher {
         inputs.all(|at| !old.differs(&new, at) && old.lacks(at) == new.lacks(at))
     }
 
-    /// The written columns that a section has read for the labels of a row. A series that awaits its seed has read nothing.
+    /// The written columns that a section has read for the labels of a row. A series that awaits its seed has
+    /// read nothing.
     fn counted_columns(
         &self,
         section: &Section,
@@ -209,8 +212,8 @@ impl Enricher {
         })
     }
 
-    /// The intervals of a row that the series in `added` count. `failed` gets the label and the start of an interval, and the
-    /// column of a feature whose `where` fails on it.
+    /// The intervals of a row that the series in `added` count. `failed` gets the label and the start of an
+    /// interval, and the column of a feature whose `where` fails on it.
     fn intervals(
         &self,
         (key, row): (&Key, RowRef<'_>),
@@ -223,7 +226,8 @@ impl Enricher {
         let mut intervals = Vec::new();
 
         for (section, windows, label) in self.labelled(row) {
-            // A label that is older than `[rolling]` was never checked, and a row must not count its own label.
+            // A label that is older than `[rolling]` was never checked, and a row must not count its own
+            // label.
             let changes = label.stored(row)?;
             let created = windows.plan.stated_time(row);
             let admitted = admissions.times(row, label, &changes).into_iter().step_by(2);

@@ -46,8 +46,9 @@ impl Labels {
         self.iter().filter_map(|label| label.dated)
     }
 
-    /// Point-in-time view of a row: each `bool` label in `editor` says whether it was true at `at`, as far as that was known at
-    /// `known_us`, and has no later time. So a replay reads what the live event has read, whatever became known since.
+    /// Point-in-time view of a row: each `bool` label in `editor` says whether it was true at `at`, as far as
+    /// that was known at `known_us`, and has no later time. So a replay reads what the live event has read,
+    /// whatever became known since.
     pub(super) fn rewind(
         &self,
         row: RowRef<'_>,
@@ -67,13 +68,13 @@ impl Labels {
         Ok(())
     }
 
-    /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes, and ignores outdated
-    /// reports. Returns the columns whose written values it has ignored.
+    /// Settles the labels of the written row in `editor`: keeps those that a put omits, dates their changes,
+    /// and ignores outdated reports. Returns the columns whose written values it has ignored.
     ///
     /// # Errors
-    /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row of history or a pending one. Unless
-    /// the write is a client's put over a stored row, also if a time belongs to a label that was not true or contradicts the stored ones, and
-    /// if a label changes too often.
+    /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row of history or
+    /// a pending one. Unless the write is a client's put over a stored row, also if a time belongs to a label
+    /// that was not true or contradicts the stored ones, and if a label changes too often.
     pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
         self.check_times(write)?;
         let mut ignored = Vec::new();
@@ -96,7 +97,8 @@ impl Labels {
             has_changed |= changes != stored;
             editor.set(label.value, source.value(label.value))?;
             set_times(editor, label, &changes)?;
-            // History may correct the event time, which must stay before the label. Any other put keeps the stored time.
+            // History may correct the event time, which must stay before the label. Any other put keeps the
+            // stored time.
             if let Some(first) = changes.first()
                 && (write.is_history || !write.is_blind())
             {
@@ -121,7 +123,8 @@ impl Labels {
         self.bools().filter(|label| write.concerns(*label)).try_for_each(|label| write.check_times(label))
     }
 
-    /// Refuses a write that sets other times for a label without reporting the label again: it would correct nothing.
+    /// Refuses a write that sets other times for a label without reporting the label again: it would correct
+    /// nothing.
     pub fn check_corrections(&self, write: &Rewrite<'_>, assigns: impl Fn(usize) -> bool) -> Result<()> {
         let Some(old) = write.old else { return Ok(()) };
         let mut times =
@@ -132,7 +135,8 @@ impl Labels {
         }
     }
 
-    /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated put.
+    /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated
+    /// put.
     pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
         let is_omitted = |at: usize| is_put && new.is_null(at) && self.contains(at);
         let is_changed = |at: &usize| !is_omitted(*at) && old.differs(&new, *at);

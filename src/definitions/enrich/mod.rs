@@ -1,13 +1,14 @@
 //! PURE: enrichment: the labels, the context and the computed columns of a row (protocol rules 59 to 68).
 //!
-//! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: the partitions exchange the reads
-//! and the events of its [`Section`]s.
+//! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: the partitions
+//! exchange the reads and the events of its [`Section`]s.
 //!
 //! A write passes it in this order:
 //!
 //! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates their changes, and
 //!    [`Labels::record_admissions`] notes when those became known;
-//! 2. [`Enricher::events`], [`Enricher::relabel`] and [`Section::key`] say which window states count the row, and which records it reads;
+//! 2. [`Enricher::events`], [`Enricher::relabel`] and [`Section::key`] say which window states count the row,
+//!    and which records it reads;
 //! 3. [`Section::read`], at the partition of each record, turns it into values;
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
 

@@ -1,4 +1,5 @@
-//! The comparison of a written label with the stored one: a change, a repeat, or an outdated report (protocol rule 66).
+//! The comparison of a written label with the stored one: a change, a repeat, or an outdated report (protocol
+//! rule 66).
 
 use embergrid_base::{
     row::{
@@ -34,7 +35,8 @@ pub struct Rewrite<'a> {
 /// The time that the change of a `bool` label gets if its write states none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dating {
-    /// The present. In history, and in a row that awaits its replay, the write is refused instead: it most likely brings an old label.
+    /// The present. In history, and in a row that awaits its replay, the write is refused instead: it most
+    /// likely brings an old label.
     Default,
     /// The write follows a change of a source's table.
     Change {
@@ -43,7 +45,8 @@ pub enum Dating {
     },
     /// A snapshot has found the label true, and cannot tell since when.
     Snapshot {
-        /// The label gets its row's event time plus this delay. Without one it gets no time, and no window counts it.
+        /// The label gets its row's event time plus this delay. Without one it gets no time, and no window
+        /// counts it.
         delay_ms: Option<i64>,
     },
 }
@@ -57,20 +60,23 @@ pub(super) enum Report {
 }
 
 impl<'a> Rewrite<'a> {
-    /// Whether it is a blind write: a put over a stored row, which needs no grant `read`. A refusal that depends on the stored labels
-    /// would reveal them, so a client's report that contradicts them is ignored instead.
+    /// Whether it is a blind write: a put over a stored row, which needs no grant `read`. A refusal that
+    /// depends on the stored labels would reveal them, so a client's report that contradicts them is ignored
+    /// instead.
     pub(super) fn is_blind(&self) -> bool {
         self.is_put && self.old.is_some()
     }
 
-    /// Whether a report that contradicts the stored label is refused. A source has no reply, so only a dead letter can show it.
+    /// Whether a report that contradicts the stored label is refused. A source has no reply, so only a dead
+    /// letter can show it.
     pub(super) fn refuses_contradictions(&self) -> bool {
         !self.is_blind() || self.is_source
     }
 
     /// Whether it is a put that leaves a stored label as it is, by a null.
     pub(super) fn omits(&self, column: usize) -> bool {
-        // The record of a source already has the stored values of the undated labels that it omits. Its null clears such a label.
+        // The record of a source already has the stored values of the undated labels that it omits. Its null
+        // clears such a label.
         let is_cleared = self.is_source && self.new.schema().columns()[column].kind != Kind::Bool;
         self.is_blind() && self.new.is_null(column) && !is_cleared
     }
@@ -80,7 +86,8 @@ impl<'a> Rewrite<'a> {
         !self.omits(column) && self.old.is_some_and(|old| old.differs(&self.new, column))
     }
 
-    /// The row whose value a label with these changes takes. A put may list the reversal of a label that it leaves null.
+    /// The row whose value a label with these changes takes. A put may list the reversal of a label that it
+    /// leaves null.
     pub(super) fn source_of(&self, label: BoolLabel, changes: &Changes) -> RowRef<'a> {
         let agrees = |old: &RowRef<'_>| changes.last().is_none() || label.is_true(*old) == changes.is_true();
         self.old.filter(|_| self.omits(label.value)).filter(agrees).unwrap_or(self.new)
@@ -103,7 +110,8 @@ impl<'a> Rewrite<'a> {
             .hint("to take the label back, set it to false; to correct the times of labels, remove their rows, load them again, and run `embergrid job rebuild`")
     }
 
-    /// Whether the row is the present state of a source's table. Its labels are then right, whatever their times say.
+    /// Whether the row is the present state of a source's table. Its labels are then right, whatever their
+    /// times say.
     fn follows_table(&self) -> bool {
         self.dating != Dating::Default
     }
@@ -112,15 +120,16 @@ impl<'a> Rewrite<'a> {
     fn written_time(&self, label: BoolLabel) -> Option<Timestamp> {
         let written = Timestamp(self.new.i64(label.time)?);
 
-        // A payment that is declined in the transaction that inserts it has one time for both, but must not count its own label.
+        // A payment that is declined in the transaction that inserts it has one time for both, but must not
+        // count its own label.
         if self.follows_table() && Some(written) == self.time {
             return Some(Timestamp(written.0.saturating_add(1)));
         }
         Some(written)
     }
 
-    /// The time that the write states for a change of a label. One that equals the stored time is not stated: an update leaves it
-    /// in the row, and so does a client that writes back what it has read.
+    /// The time that the write states for a change of a label. One that equals the stored time is not stated:
+    /// an update leaves it in the row, and so does a client that writes back what it has read.
     fn stated_time(&self, label: BoolLabel, stored: &Changes) -> Option<Timestamp> {
         let written = self.written_time(label)?;
         let is_left_over = match stored.last() {
@@ -145,7 +154,8 @@ impl<'a> Rewrite<'a> {
             .filter(|(at, _)| self.is_put || self.old.is_none() || self.alters(*at))
             .try_for_each(|(at, time)| check_stated(self.name(at), time, self.time, self.now.known()?))?;
         let Some(listed) = listed.filter(|_| self.is_put) else { return Ok(()) };
-        // A row that was read keeps its list when the client omits its label, or changes that at the last time or later.
+        // A row that was read keeps its list when the client omits its label, or changes that at the last
+        // time or later.
         let may_be_written_back =
             stated.map_or(self.new.is_null(label.value), |time| Some(time) >= listed.last());
         if may_be_written_back { Ok(()) } else { label.check_listed(self.new, &listed, stated) }

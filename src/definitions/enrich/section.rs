@@ -40,7 +40,8 @@ pub enum SectionKind {
 pub struct Windows {
     /// The id under which partitions define and change its window states: see [`MapId::section`].
     pub id: MapId,
-    /// The expression of the entity that counts a row. It is the section's key, unless the definition has `read_by`.
+    /// The expression of the entity that counts a row. It is the section's key, unless the definition has
+    /// `read_by`.
     pub(super) entity: Expr,
     /// The features.
     pub plan: Arc<Plan>,
@@ -89,7 +90,8 @@ impl Section {
         }
     }
 
-    /// The columns that are missing in a live read at the time `at`, because their backfill lacked rows that their windows count.
+    /// The columns that are missing in a live read at the time `at`, because their backfill lacked rows that
+    /// their windows count.
     #[inline]
     pub fn incomplete_columns(&self, at: Timestamp) -> impl Iterator<Item = usize> + '_ {
         self.windows().into_iter().flat_map(move |Windows { plan, horizons, .. }| {
@@ -133,7 +135,8 @@ impl Section {
         })
     }
 
-    /// The key of the record that a row reads; none if its expression is null. An integer entity is spelled as an affinity is.
+    /// The key of the record that a row reads; none if its expression is null. An integer entity is spelled
+    /// as an affinity is.
     ///
     /// # Errors
     /// `invalid` if the expression fails on the row, or the key is too long.
@@ -141,8 +144,8 @@ impl Section {
         self.evaluate(&self.key, row)
     }
 
-    /// The key of the window state that counts a row; none for a lookup, and if the entity is null. It is spelled as
-    /// [`key`](Self::key) is, and has the same errors.
+    /// The key of the window state that counts a row; none for a lookup, and if the entity is null. It is
+    /// spelled as [`key`](Self::key) is, and has the same errors.
     pub fn entity(&self, row: &Source<'_>) -> Result<Option<Key>> {
         self.windows().map_or(Ok(None), |windows| self.evaluate(&windows.entity, row))
     }
@@ -167,7 +170,8 @@ impl Section {
         self.windows().is_some_and(|windows| windows.entity.text() != self.key.text())
     }
 
-    /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other expression.
+    /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other
+    /// expression.
     pub fn plain_columns(&self) -> [Option<usize>; 2] {
         [self.key.as_column(), self.windows().and_then(|windows| windows.entity.as_column())]
     }
@@ -217,8 +221,9 @@ impl Section {
         self.columns().map(move |at| (at, if is_found(at) { Scalar::Bool(false) } else { Scalar::Null }))
     }
 
-    /// The values for an event at time `at`, given the value of the record under its key. Missing values are left out: window
-    /// features that were added after `ready`, `unseen` without the row, and columns that a looked-up row lacks.
+    /// The values for an event at time `at`, given the value of the record under its key. Missing values are
+    /// left out: window features that were added after `ready`, `unseen` without the row, and columns that a
+    /// looked-up row lacks.
     ///
     /// None if the event is too late for the entity (protocol rule 31), or the record cannot be read.
     pub fn read<'a>(

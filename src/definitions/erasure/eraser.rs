@@ -72,12 +72,14 @@ impl Eraser {
             .any(|tag| self.erases(tag))
     }
 
-    /// Whether the window state under a key belongs to an erased entity. `id` is that of the map or of a section.
+    /// Whether the window state under a key belongs to an erased entity. `id` is that of the map or of a
+    /// section.
     pub fn owns_window_state(&self, id: MapId, key: KeyRef<'_>) -> bool {
         self.window_keys.get(&id).into_iter().flatten().any(|name| self.erases(Tag::of_key(name, key)))
     }
 
-    /// The packed tags of the erased entities that a window state has values of; none if [erasing](WindowState::erase) leaves it as it is.
+    /// The packed tags of the erased entities that a window state has values of; none if
+    /// [erasing](WindowState::erase) leaves it as it is.
     pub fn tags_in(&self, layout: &Layout, state: WindowState<'_>) -> Option<Vec<u8>> {
         let mut found = BTreeSet::new();
         let erased = state.erase(layout, &mut |tag| self.erases(tag).then(|| found.insert(tag)).is_some());

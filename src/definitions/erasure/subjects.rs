@@ -37,8 +37,8 @@ impl Subjects {
     /// Adds entities of one kind, given [as text](parse_entity).
     ///
     /// # Errors
-    /// `invalid` if the map has no such kind, a value is not of its type, or there are none or too many. No error quotes a value,
-    /// because errors are logged.
+    /// `invalid` if the map has no such kind, a value is not of its type, or there are none or too many. No
+    /// error quotes a value, because errors are logged.
     pub fn add(&mut self, map: MapShape<'_>, kind: &str, values: &[String]) -> Result<()> {
         let selector = Selector::of(map, kind)?;
         if values.is_empty() || self.tags.len() + values.len() > MAX_SUBJECTS.into() {
@@ -58,8 +58,8 @@ impl Subjects {
         Ok(())
     }
 
-    /// Whether values of their rows may lack their tags. Only the affinity is sure to be traced: another entity may be newer than a
-    /// value, and numbers under `[rolling]` have no origins.
+    /// Whether values of their rows may lack their tags. Only the affinity is sure to be traced: another
+    /// entity may be newer than a value, and numbers under `[rolling]` have no origins.
     pub fn may_leave_values(&self, map: MapShape<'_>) -> bool {
         let mut features =
             map.rolling.into_iter().flat_map(|own| &own.features).chain(map.enrichment.features());
@@ -119,7 +119,8 @@ impl Selector {
     }
 }
 
-/// The kinds of entities that can be erased. With windows, only those that origins name: any other would leave its values behind.
+/// The kinds of entities that can be erased. With windows, only those that origins name: any other would
+/// leave its values behind.
 fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
     let mut kinds = BTreeSet::from([map.affinity().unwrap_or(AFFINITY)]);
     if map.rolling.is_some() {

@@ -1,4 +1,5 @@
-//! The aggregate table: the names and results of aggregate functions, and the form in which a query computes them.
+//! The aggregate table: the names and results of aggregate functions, and the form in which a query computes
+//! them.
 
 use super::{Direction, Expr};
 
@@ -7,12 +8,13 @@ use super::{Direction, Expr};
 pub struct Aggregate {
     /// The function.
     pub function: AggregateFunction,
-    /// Its argument, with the text of the expression that contains the call. That of `count(*)` is `TRUE`. It is null for the
-    /// rows that `FILTER` excludes.
+    /// Its argument, with the text of the expression that contains the call. That of `count(*)` is `TRUE`. It
+    /// is null for the rows that `FILTER` excludes.
     pub argument: Expr,
     /// Whether equal values count once. The terms of `order` are then the argument itself.
     pub is_distinct: bool,
-    /// The order of the values, for [`First`](AggregateFunction::First) and [`Join`](AggregateFunction::Join).
+    /// The order of the values, for [`First`](AggregateFunction::First) and
+    /// [`Join`](AggregateFunction::Join).
     pub order: Vec<(Expr, Direction)>,
 }
 

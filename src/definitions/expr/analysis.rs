@@ -32,8 +32,8 @@ impl Trend {
         }
     }
 
-    /// The trend of a value that the first true condition chooses, from the trend of each condition and its value. A monotonic
-    /// condition takes rows from the branches after it; the others are ignored.
+    /// The trend of a value that the first true condition chooses, from the trend of each condition and its
+    /// value. A monotonic condition takes rows from the branches after it; the others are ignored.
     pub fn of_branches<T: PartialOrd>(branches: &[(Trend, T)]) -> Trend {
         let mut trend = Trend::Flat;
         for (at, (condition, value)) in
@@ -57,7 +57,8 @@ impl Trend {
 }
 
 impl Predicate {
-    /// Its monotonicity in a numeric column, assuming that factors without a minus sign, such as amounts, are positive.
+    /// Its monotonicity in a numeric column, assuming that factors without a minus sign, such as amounts, are
+    /// positive.
     pub fn trend(&self, column: usize) -> Trend {
         trend(self.0.node(), column)
     }
@@ -123,7 +124,8 @@ fn trend(node: &Node, column: usize) -> Trend {
     }
 }
 
-/// The trend of a `CASE` that has the column either in its conditions, with constant values, or in its values alone.
+/// The trend of a `CASE` that has the column either in its conditions, with constant values, or in its values
+/// alone.
 fn case_trend(branches: &[(Node, Node)], otherwise: &Node, column: usize) -> Trend {
     let branches = branches.iter().map(|(condition, value)| (trend(condition, column), value));
     let branches = Vec::from_iter(branches.chain([(Trend::Flat, otherwise)]));

@@ -1,7 +1,7 @@
 //! Binds the parameters of a condition or an update.
 //!
-//! Those are stored, forwarded and compared as text, so their parameters become literals at the node that is asked. A statement
-//! keeps its parameters as values, which may be far longer. Both mean the same.
+//! Those are stored, forwarded and compared as text, so their parameters become literals at the node that is
+//! asked. A statement keeps its parameters as values, which may be far longer. Both mean the same.
 
 use std::{borrow::Cow, fmt::Write};
 
@@ -19,10 +19,12 @@ use embergrid_base::{
     types::{Result, check_expression_length, to_hex},
 };
 
-/// Replaces each placeholder with the literal of its parameter. A text without parameters is returned as it is.
+/// Replaces each placeholder with the literal of its parameter. A text without parameters is returned as it
+/// is.
 ///
 /// # Errors
-/// `invalid` if the text is malformed, a placeholder has no parameter, or the result exceeds the limits of an expression.
+/// `invalid` if the text is malformed, a placeholder has no parameter, or the result exceeds the limits of an
+/// expression.
 pub fn bind<'t>(text: &'t str, parameters: &Parameters) -> Result<Cow<'t, str>> {
     if parameters.is_empty() {
         return Ok(Cow::Borrowed(text));
@@ -108,7 +110,8 @@ fn push_literal(bound: &mut String, parameter: &Parameter) -> Result<()> {
         Parameter::Timestamp(at) => write!(bound, "TIMESTAMPTZ '{at}'"),
         Parameter::Interval(ms @ ..0) => write!(bound, "-INTERVAL '{} milliseconds'", ms.unsigned_abs()),
         Parameter::Interval(ms) => write!(bound, "INTERVAL '{ms} milliseconds'"),
-        // One token, and 8 bytes for each element: as `[..]`, a vector of 1,536 would exceed both limits of an expression.
+        // One token, and 8 bytes for each element: as `[..]`, a vector of 1,536 would exceed both limits of
+        // an expression.
         Parameter::Vector(_) | Parameter::List(_) => {
             write!(bound, "to_vector(X'{}')", to_hex(&vector_of(parameter)?))
         }

@@ -66,8 +66,8 @@ pub(super) fn add_months(at: Timestamp, months: i64) -> Result<Timestamp, Fault>
     in_range(Timestamp(shifted.duration_since(EPOCH).as_millis() as i64))
 }
 
-/// Converts an instant to the reading of clocks in `zone`, or back if `is_local`. A reading that is skipped or repeated when clocks
-/// change gives the later instant.
+/// Converts an instant to the reading of clocks in `zone`, or back if `is_local`. A reading that is skipped
+/// or repeated when clocks change gives the later instant.
 pub(super) fn at_time_zone(at: Timestamp, zone: &TimeZone, is_local: bool) -> Result<Timestamp, Fault> {
     let reading = civil(at)?;
     let offset = if is_local {

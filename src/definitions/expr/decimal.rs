@@ -1,7 +1,7 @@
 //! Fixed-point decimals: literals such as `0.1`, and arithmetic on them and integers.
 //!
-//! The scale, which is the number of digits after the point, belongs to the type. The value is the nearest `f64`, which identifies
-//! a decimal of up to 15 digits. A longer one is computed as a float.
+//! The scale, which is the number of digits after the point, belongs to the type. The value is the nearest
+//! `f64`, which identifies a decimal of up to 15 digits. A longer one is computed as a float.
 
 /// The least integer of 16 digits.
 pub(super) const LIMIT: f64 = 1e15;
@@ -32,7 +32,8 @@ pub(super) fn remainder(left: f64, right: f64, scale: u8) -> f64 {
     digits.map_or(left % right, |(left, right)| left % right / unit(scale))
 }
 
-/// The decimal that a float stands for: its first 15 digits, as in PostgreSQL, or the shortest that identify a float of 32 bits.
+/// The decimal that a float stands for: its first 15 digits, as in PostgreSQL, or the shortest that identify
+/// a float of 32 bits.
 pub(super) fn of_float(number: f64, is_single: bool) -> f64 {
     let digits = if is_single { format!("{:e}", number as f32) } else { format!("{number:.14e}") };
     digits.parse().ok().filter(|_| number.abs() < LIMIT).unwrap_or(number)

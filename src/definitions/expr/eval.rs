@@ -188,8 +188,8 @@ pub(super) fn test_general(node: &Node, source: &Source<'_>) -> Truth {
     }
 }
 
-/// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for anything else, null
-/// and missing values.
+/// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for
+/// anything else, null and missing values.
 #[inline(always)]
 pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
     let (Node::Compare { op, left, right }, Stored::Row(row)) = (node, &source.value) else { return None };
@@ -237,7 +237,8 @@ pub(super) fn contained(
     Ok(if known { Value::Bool(negated) } else { Value::Null })
 }
 
-/// `value >= low AND value <= high`, in three-valued logic. The upper bound is not looked at where the lower one decides.
+/// `value >= low AND value <= high`, in three-valued logic. The upper bound is not looked at where the lower
+/// one decides.
 fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>) -> Truth {
     let above = low.compared(Comparison::GreaterOrEqual, value, source)?;
     if above == Some(false) {

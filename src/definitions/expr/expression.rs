@@ -91,8 +91,8 @@ impl Expr {
         self.admit(source).and_then(|node| eval(node, &source.strict())).ok()
     }
 
-    /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through memory: for an aggregate,
-    /// that takes longer than all else.
+    /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through
+    /// memory: for an aggregate, that takes longer than all else.
     #[inline(always)]
     pub fn with_scalar<T>(&self, source: &Source<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
         let evaluated;
@@ -111,7 +111,8 @@ impl Expr {
         Ok(take(value))
     }
 
-    /// Passes the value of [`eval_known`](Self::eval_known) to `take`, as [`with_scalar`](Self::with_scalar) does.
+    /// Passes the value of [`eval_known`](Self::eval_known) to `take`, as [`with_scalar`](Self::with_scalar)
+    /// does.
     #[inline(always)]
     pub(crate) fn with_known_scalar<T>(
         &self,

@@ -25,7 +25,8 @@ use super::{
 };
 use embergrid_base::types::TimeUnit;
 
-/// A function or operator that evaluates all its arguments. Except for `IsDistinct`, it is null if one of them is.
+/// A function or operator that evaluates all its arguments. Except for `IsDistinct`, it is null if one of
+/// them is.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Function {
     /// With the type of its first argument.

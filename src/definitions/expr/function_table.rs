@@ -58,7 +58,8 @@ pub(super) enum DateCall {
 }
 
 impl Callee {
-    /// The type that a field takes as the argument with this index; none if that depends on the other arguments.
+    /// The type that a field takes as the argument with this index; none if that depends on the other
+    /// arguments.
     pub(super) fn demand(self, index: usize) -> Option<Demand> {
         Some(match self {
             Callee::Concat | Callee::Regex | Callee::RegexExtract | Callee::Strptime { .. } => Demand::Text,

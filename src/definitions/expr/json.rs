@@ -1,6 +1,7 @@
 //! Fields of JSON in texts.
 //!
-//! A document is validated and skipped over, but never built: serde_json does both without recursion, so its depth takes no stack.
+//! A document is validated and skipped over, but never built: serde_json does both without recursion, so its
+//! depth takes no stack.
 
 use std::{borrow::Cow, fmt, ops::Range, sync::Arc};
 

@@ -59,8 +59,8 @@ impl Pattern {
         Some(Pattern { first: parts.next()?, others: parts.collect(), folded })
     }
 
-    /// Whether the whole text matches. This takes time by the length of text and pattern. Only `_` between literals can make it
-    /// go back, and then the step budget bounds it.
+    /// Whether the whole text matches. This takes time by the length of text and pattern. Only `_` between
+    /// literals can make it go back, and then the step budget bounds it.
     pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
         let text = if self.folded { Cow::Owned(lower(text, source)?) } else { Cow::Borrowed(text) };
         let Some(mut rest) = self.first.strip_from(&text, source)? else { return Ok(false) };

@@ -1,8 +1,9 @@
 //! Strict evaluation, in which missing values propagate: that of rules, and of the argument of `MISSING`.
 //!
-//! A missing value is a [`Fault::Missing`], so it passes through every operator and function as an error does. Only `AND`, `OR`
-//! and a branch of `CASE` that is not taken can make it irrelevant. This is Kleene's strong logic: a result that is not a fault
-//! is the same for all values that the missing ones could have had.
+//! A missing value is a [`Fault::Missing`], so it passes through every operator and function as an error
+//! does. Only `AND`, `OR` and a branch of `CASE` that is not taken can make it irrelevant. This is Kleene's
+//! strong logic: a result that is not a fault is the same for all values that the missing ones could have
+//! had.
 
 use super::{
     Source, Value,
@@ -55,7 +56,8 @@ fn has_truth_general(node: &Node, truth: bool, source: &Source<'_>) -> Result<bo
     }
 }
 
-/// Whether any operand of `AND` or `OR` decides it. In strict evaluation, such an operand overrides the faults of earlier ones.
+/// Whether any operand of `AND` or `OR` decides it. In strict evaluation, such an operand overrides the
+/// faults of earlier ones.
 #[inline]
 pub(super) fn any(
     operands: &[Node],
@@ -75,8 +77,8 @@ pub(super) fn any(
     undecided
 }
 
-/// In strict evaluation, fails if one of the operands that a short circuit has skipped is missing, or if the steps do not
-/// suffice to tell.
+/// In strict evaluation, fails if one of the operands that a short circuit has skipped is missing, or if the
+/// steps do not suffice to tell.
 pub(super) fn check_skipped<'n>(
     operands: impl IntoIterator<Item = &'n Node>,
     source: &Source<'_>,

@@ -1,9 +1,11 @@
-//! SQL scalar expressions over packed rows: predicates, derived features, updates and the clauses of a `SELECT`.
+//! SQL scalar expressions over packed rows: predicates, derived features, updates and the clauses of a
+//! `SELECT`.
 //!
-//! An expression is parsed by `sqlparser` (at most 16 KiB, nesting bounded before anything recurses), type-checked once
-//! against a schema and evaluated on packed rows; numbers are never allocated. Each operation is compiled and evaluated once, and a
-//! [`StepBudget`] bounds the work for a row. Queries interpret the tree. The inputs of models, computed columns and rules are
-//! compiled further, to the typed programs of the module `program`.
+//! An expression is parsed by `sqlparser` (at most 16 KiB, nesting bounded before anything recurses),
+//! type-checked once against a schema and evaluated on packed rows; numbers are never allocated. Each
+//! operation is compiled and evaluated once, and a [`StepBudget`] bounds the work for a row. Queries
+//! interpret the tree. The inputs of models, computed columns and rules are compiled further, to the typed
+//! programs of the module `program`.
 //!
 #![doc = include_str!("language.md")]
 
@@ -70,7 +72,8 @@ pub use value::Value;
 
 /// The memory of a compiled expression, as a multiple of its text. Lists of numbers take the most, 30 to 60.
 const COMPILED_SIZE_FACTOR: usize = 48;
-/// The memory of a program for each name or constant in its text, in bytes. An argument of `least` takes the most: five instructions.
+/// The memory of a program for each name or constant in its text, in bytes. An argument of `least` takes the
+/// most: five instructions.
 const PROGRAM_BYTES_PER_WORD: usize = 256;
 
 /// An estimate of the memory of one compiled expression or statement, in bytes.
@@ -78,8 +81,8 @@ pub fn compiled_bytes(sql: &str) -> usize {
     COMPILED_SIZE_FACTOR * sql.len() + regex_bytes(sql)
 }
 
-/// An estimate of the memory of a compiled definition, in bytes. `texts` lists its strings, and is called only if one of them may
-/// have a regular expression.
+/// An estimate of the memory of a compiled definition, in bytes. `texts` lists its strings, and is called
+/// only if one of them may have a regular expression.
 pub fn compiled_definition_bytes(encoded: &[u8], texts: impl FnOnce() -> Vec<String>) -> usize {
     let texts = if regex::may_occur_in(encoded) { texts() } else { Vec::new() };
     COMPILED_SIZE_FACTOR * encoded.len()

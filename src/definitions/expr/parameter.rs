@@ -56,15 +56,16 @@ pub(super) fn constant(parameter: &Parameter) -> Result<(Value<'static>, Type)> 
     })
 }
 
-/// The shortest literal of a finite float. It is a decimal where that is exact, so that `score = :x` finds an `f32` that was stored
-/// as 0.1, as `score = 0.1` does.
+/// The shortest literal of a finite float. It is a decimal where that is exact, so that `score = :x` finds an
+/// `f32` that was stored as 0.1, as `score = 0.1` does.
 pub(super) fn float_literal(number: f64) -> String {
     let plain = format!("{number:?}");
     let digits = plain.bytes().filter(u8::is_ascii_digit).count();
     if digits <= DECIMAL_DIGITS { plain } else { format!("{number:e}") }
 }
 
-/// The little-endian elements of a vector, or of a list of numbers. A null is NaN, and texts such as `"NaN"` are read as in a row.
+/// The little-endian elements of a vector, or of a list of numbers. A null is NaN, and texts such as `"NaN"`
+/// are read as in a row.
 pub(super) fn vector_of(parameter: &Parameter) -> Result<Vec<u8>> {
     let element = |value: &Parameter| match *value {
         Parameter::Int(number) => Some(number as f32),

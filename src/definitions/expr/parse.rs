@@ -19,10 +19,11 @@ pub(super) const MAX_TOKENS: usize = 4096;
 pub(super) const IN_NETWORK: &str = "<<=";
 /// The recursion limit of sqlparser.
 const MAX_NESTING: usize = 64;
-/// The number of operands that sqlparser may begin to read per token. It backtracks where a text is ambiguous, which
-/// would double the work with each level of nesting.
+/// The number of operands that sqlparser may begin to read per token. It backtracks where a text is
+/// ambiguous, which would double the work with each level of nesting.
 const OPERANDS_A_TOKEN: usize = 4;
-/// Keywords that begin a query. Expressions have no queries, and sqlparser takes exponential time on some invalid ones.
+/// Keywords that begin a query. Expressions have no queries, and sqlparser takes exponential time on some
+/// invalid ones.
 const QUERY_WORDS: [Keyword; 8] = [
     Keyword::SELECT,
     Keyword::VALUES,
@@ -216,7 +217,8 @@ fn bare_tokens(text: &str) -> std::result::Result<Vec<Token>, TokenizerError> {
     Ok(tokenize(text)?.into_iter().map(|next| next.token).collect())
 }
 
-/// Refuses letters directly after a number. sqlparser reads `1_000` as `1` with the alias `_000`, and `0x10` as bytes.
+/// Refuses letters directly after a number. sqlparser reads `1_000` as `1` with the alias `_000`, and `0x10`
+/// as bytes.
 fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
     for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         let is_malformed = match (token, tokens.get(at + 1).map(|next| &next.token)) {

@@ -1,4 +1,5 @@
-//! Static analysis of periodicity: finds the expressions that follow the calendar, such as the hour or the weekday.
+//! Static analysis of periodicity: finds the expressions that follow the calendar, such as the hour or the
+//! weekday.
 
 use super::{
     Expr,

@@ -65,8 +65,8 @@ impl Predicate {
             .map_err(|fault| fault.explain(self.text()))
     }
 
-    /// Whether it is true as a rule. None if it fails, or depends on a [missing](embergrid_base::row::RowRef::is_missing) value.
-    /// This is the oracle for compiled rules.
+    /// Whether it is true as a rule. None if it fails, or depends on a
+    /// [missing](embergrid_base::row::RowRef::is_missing) value. This is the oracle for compiled rules.
     #[cfg(test)]
     pub(super) fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
         self.0.admit(source).and_then(|node| missing::is_true(node, &source.strict())).ok()
@@ -77,7 +77,8 @@ impl Predicate {
         self.0.node().any(|node| matches!(node, Node::IsMissing(_)))
     }
 
-    /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has no declared type.
+    /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has
+    /// no declared type.
     pub fn key_values(&self) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &|node| matches!(node, Node::Key { declared: Some(_) }))
     }

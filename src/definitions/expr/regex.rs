@@ -1,6 +1,7 @@
 //! Regular expressions, in the part of RE2's syntax that compiles in bounded time.
 //!
-//! A Pike VM matches them: it keeps no state between rows, and its work is at most its edges times the bytes of the text.
+//! A Pike VM matches them: it keeps no state between rows, and its work is at most its edges times the bytes
+//! of the text.
 
 use std::ops::Range;
 
@@ -27,7 +28,8 @@ const MAX_FOLDED_RANGE: u32 = 512;
 /// The steps to allocate the memory of a search.
 const SEARCH_STEPS: usize = 200;
 
-/// The most groups of a pattern from which one is extracted. A search keeps the offsets of each for every state.
+/// The most groups of a pattern from which one is extracted. A search keeps the offsets of each for every
+/// state.
 const MAX_GROUPS: usize = 9;
 
 /// A compiled regular expression.
@@ -132,7 +134,8 @@ pub(super) fn may_occur_in(bytes: &[u8]) -> bool {
     bytes.contains(&b'~') || bytes.windows(PREFIX.len()).any(|word| word.eq_ignore_ascii_case(PREFIX))
 }
 
-/// Restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. Refuses what only Rust's syntax has, and what is slow to compile.
+/// Restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. Refuses what only Rust's syntax has, and what
+/// is slow to compile.
 struct Translator<'p> {
     pattern: &'p str,
     ignores_case: bool,

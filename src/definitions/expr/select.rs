@@ -8,7 +8,8 @@ use embergrid_base::{
     types::{Result, SchemaId},
 };
 
-/// The clauses of a query, in the order of their evaluation. With a grouping, `order` and `outputs` are evaluated on groups.
+/// The clauses of a query, in the order of their evaluation. With a grouping, `order` and `outputs` are
+/// evaluated on groups.
 #[derive(Debug)]
 pub struct Select {
     /// The values that its expressions expect to be attached to a row.
@@ -33,8 +34,8 @@ pub struct Select {
 
 /// What a statement is compiled with, beside its [`Scope`].
 pub struct SelectContext<'a> {
-    /// The map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a statement keeps its
-    /// meaning when the map gains columns.
+    /// The map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a
+    /// statement keeps its meaning when the map gains columns.
     pub began_under: Option<SchemaId>,
     /// The models and bindings.
     pub models: &'a dyn Models,
@@ -47,7 +48,8 @@ pub struct SelectContext<'a> {
 pub enum Staged<T, P> {
     /// The statement is compiled.
     Ready(T),
-    /// This call reads no column. Run it on a row without columns, add its value to [`SelectContext::predicted`], and compile again.
+    /// This call reads no column. Run it on a row without columns, add its value to
+    /// [`SelectContext::predicted`], and compile again.
     Needs(CallSite, P),
 }
 
@@ -55,8 +57,8 @@ impl Select {
     /// Resolves the names of a statement, and checks its types.
     ///
     /// # Errors
-    /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither grouped nor aggregated;
-    /// and those of [`Models`].
+    /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither
+    /// grouped nor aggregated; and those of [`Models`].
     pub fn compile(
         parsed: &ParsedSelect,
         scope: &Scope<'_>,

@@ -1,7 +1,7 @@
 //! The syntax of statements.
 //!
-//! sqlparser reads the expressions, and this file the clauses between them. So a clause that is not listed here is a syntax
-//! error, and cannot be ignored.
+//! sqlparser reads the expressions, and this file the clauses between them. So a clause that is not listed
+//! here is a syntax error, and cannot be ignored.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,7 +20,8 @@ use embergrid_base::types::{Error, Result, shown_name};
 const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] \
                        [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
 const ONE_MAP: &str = "a query reads one map: in Python, `grid.duckdb()` gives a DuckDB connection in which every map is a table";
-/// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an expression in other dialects.
+/// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an
+/// expression in other dialects.
 const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER INTERSECT INTO ISNULL JOIN LEFT \
                         LIMIT NATURAL NOT NOTNULL NULL OFFSET ON OR ORDER OVER QUALIFY RIGHT SELECT UNION USING WHERE WINDOW WITH";
 

@@ -1,8 +1,10 @@
-//! Step budgets bound the work of expressions. Steps are counted, not timed: the same row costs the same on every machine.
+//! Step budgets bound the work of expressions. Steps are counted, not timed: the same row costs the same on
+//! every machine.
 
 use std::cell::Cell;
 
-/// The most steps that the expressions on one row may take. It is enough to search a row of the greatest size several times.
+/// The most steps that the expressions on one row may take. It is enough to search a row of the greatest size
+/// several times.
 pub const MAX_ROW_STEPS: u64 = 4_000_000;
 /// The steps that a thread works off before it lets others have their turn: about a millisecond.
 pub const TURN_STEPS: u64 = 1_000_000;

@@ -72,7 +72,8 @@ impl Text {
         }
     }
 
-    /// Fails if constant arguments make the call fail on every row. It tries the call with valid values for the other arguments.
+    /// Fails if constant arguments make the call fail on every row. It tries the call with valid values for
+    /// the other arguments.
     pub(super) fn check_constants(self, arguments: &[Node], types: &[Type]) -> Result<(), Fault> {
         if !matches!(self, Text::InNetwork | Text::Network | Text::SplitPart | Text::Substr) {
             return Ok(());

@@ -54,8 +54,8 @@ fn split_zone(text: &str) -> (&str, Option<TimeZone>) {
     }
 }
 
-/// Rewrites the spellings that SQL also accepts: slashes, single digits, more spaces, and `24:00`. Returns the text and the days
-/// to add to it.
+/// Rewrites the spellings that SQL also accepts: slashes, single digits, more spaces, and `24:00`. Returns
+/// the text and the days to add to it.
 fn iso_8601(text: &str) -> (String, i64) {
     let (date, time) = text.split_once([' ', 'T', 't']).unwrap_or((text, ""));
     let (clock, offset) = time.split_at(time.find(['+', '-', 'Z', 'z']).unwrap_or(time.len()));

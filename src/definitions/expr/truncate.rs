@@ -54,8 +54,8 @@ impl Unit {
         at.0.checked_sub(elapsed).map(Timestamp)
     }
 
-    /// The instant at which the unit that contains `at` began in a zone. A unit below a day keeps the offset of `at`, so that an
-    /// hour that clocks repeat stays two hours.
+    /// The instant at which the unit that contains `at` began in a zone. A unit below a day keeps the offset
+    /// of `at`, so that an hour that clocks repeat stays two hours.
     pub(super) fn truncate_in(self, zone: &TimeZone, at: Timestamp) -> Result<Timestamp, Fault> {
         let reading = at_time_zone(at, zone, false)?;
         let start = self.truncate(reading).ok_or(Fault::Overflow)?;
@@ -67,7 +67,8 @@ impl Unit {
         }
     }
 
-    /// The number of units that begin after `start` and up to `end`. As in DuckDB, weeks are counted as seven days.
+    /// The number of units that begin after `start` and up to `end`. As in DuckDB, weeks are counted as seven
+    /// days.
     pub(super) fn difference(self, start: Timestamp, end: Timestamp) -> Result<i64, Fault> {
         let number = |at: Timestamp| match self {
             Unit::Millis(length) => Ok(at.0.div_euclid(length.into())),

@@ -94,11 +94,12 @@ impl Update {
         self.schema
     }
 
-    /// The row as it is after the update, under the schema that reads `row`. Its scores are null: they belonged to the
-    /// row as it was.
+    /// The row as it is after the update, under the schema that reads `row`. Its scores are null: they
+    /// belonged to the row as it was.
     ///
     /// # Errors
-    /// `conflict` if the condition is false or null; `invalid` if an expression fails, or a value does not fit its column.
+    /// `conflict` if the condition is false or null; `invalid` if an expression fails, or a value does not
+    /// fit its column.
     pub fn apply(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Result<Vec<u8>> {
         let schema = row.schema();
         if schema.id() != self.schema {

@@ -156,7 +156,8 @@ pub(super) enum Type {
     Vector(u32),
     /// A field of a [record](super::record), before its context demands a type.
     Unknown,
-    /// A number of a record: an exact integer if it is whole, and else a float. Its quotients have a fraction.
+    /// A number of a record: an exact integer if it is whole, and else a float. Its quotients have a
+    /// fraction.
     Number,
 }
 
@@ -238,7 +239,8 @@ impl Type {
         if matches!(self, Type::Date | Type::Local) { Type::Local } else { Type::Timestamp }
     }
 
-    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything, and an interval keeps its unit.
+    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything, and an interval
+    /// keeps its unit.
     pub(super) fn join(self, other: Type) -> Option<Type> {
         let first_of = |types: &[Type]| types.iter().copied().find(|one| *one == self || *one == other);
         match (self, other) {

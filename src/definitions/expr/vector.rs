@@ -1,6 +1,7 @@
 //! Functions of vectors.
 //!
-//! Sums are accumulated in `f32`, with the widest SIMD instructions of the processor. Their last bits depend on that width.
+//! Sums are accumulated in `f32`, with the widest SIMD instructions of the processor. Their last bits depend
+//! on that width.
 
 use pulp::{Arch, Simd, WithSimd, bytemuck::pod_read_unaligned};
 

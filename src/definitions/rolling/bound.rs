@@ -1,4 +1,5 @@
-//! The length of the longest window state that a definition allows. Every event copies its entity's window state, on every replica.
+//! The length of the longest window state that a definition allows. Every event copies its entity's window
+//! state, on every replica.
 
 use embergrid_base::{
     row::Kind,
@@ -36,8 +37,9 @@ impl Plan {
         .hint("use fewer features, especially `first` and `last` of texts, `distinct`, `unseen` and wide sequences, a smaller `keep` or a shorter `lateness`"))
     }
 
-    /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for
-    /// their hashes. A window state with a fallback has its series twice, until an event confirms the time of the outlier.
+    /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its
+    /// values were chosen for their hashes. A window state with a fallback has its series twice, until an
+    /// event confirms the time of the outlier.
     pub(super) fn max_window_state_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
         series
@@ -73,7 +75,8 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
             (sequence::max_events(&timeline, n) + 1) * event
         }
         SeriesKind::Set => {
-            // Within the lateness, a value keeps up to two occurrences for each length of the shortest window.
+            // Within the lateness, a value keeps up to two occurrences for each length of the shortest
+            // window.
             let occurrences = 1 + 2 * (lateness_ms / shortest_ms) as usize;
             SAMPLED_VALUES.saturating_mul(occurrences).min(MAX_OCCURRENCES) * (time + HASH_BYTES)
         }

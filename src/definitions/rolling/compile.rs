@@ -19,10 +19,12 @@ use super::{
 };
 use crate::expr::{Expr, Predicate, Scope};
 
-/// The schema of a file with the columns that the grid fills: one for each feature, [`CREATED`] and [`ADMITTED`].
+/// The schema of a file with the columns that the grid fills: one for each feature, [`CREATED`] and
+/// [`ADMITTED`].
 ///
 /// # Errors
-/// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its aggregate does not take.
+/// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its
+/// aggregate does not take.
 pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -> Result<Schema> {
     let (written, scores) = schema.columns().split_at(schema.data_columns());
     let mut columns = written.to_vec();
@@ -106,7 +108,8 @@ fn series_kind(feature: &Feature) -> SeriesKind {
 /// The number of events that a series with these active features keeps one by one, given the map's `keep`.
 fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
     match kind {
-        // The last value does not depend on a window's old edge, and texts would use up a window state's bytes.
+        // The last value does not depend on a window's old edge, and texts would use up a window state's
+        // bytes.
         SeriesKind::Last => DEFAULT_KEEP as usize,
         // The quantile of a late event reads `keep` events before those that have overtaken it.
         _ if features.iter().any(|located| located.feature.aggregate == Aggregate::Quantile) => {
@@ -124,8 +127,8 @@ struct Located<'a> {
 }
 
 impl Located<'_> {
-    /// Whether the series of this feature serves another one too. A feature that is added later gets a series of its own,
-    /// which is backfilled while the others stay as they are.
+    /// Whether the series of this feature serves another one too. A feature that is added later gets a series
+    /// of its own, which is backfilled while the others stay as they are.
     fn serves(&self, other: &Located<'_>) -> bool {
         let has_values = match (series_kind(self.feature), series_kind(other.feature)) {
             (SeriesKind::Numbers, SeriesKind::Times) => true,
@@ -161,7 +164,8 @@ impl Plan {
         self
     }
 
-    /// The plan for events that other partitions deliver. They arrive in any order, so values break ties, live as in a replay.
+    /// The plan for events that other partitions deliver. They arrive in any order, so values break ties,
+    /// live as in a replay.
     #[must_use]
     pub(crate) fn over_deliveries(mut self) -> Plan {
         for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {

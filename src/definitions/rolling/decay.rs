@@ -1,7 +1,7 @@
 //! Exponentially decayed count, sum and mean, over a series of [`numbers`] without nulls.
 //!
-//! An event's weight halves with each half-life of its age. Weights multiply, so a tile holds the sums of its events as of its last
-//! one and loses no precision, however short the half-life is.
+//! An event's weight halves with each half-life of its age. Weights multiply, so a tile holds the sums of its
+//! events as of its last one and loses no precision, however short the half-life is.
 
 use embergrid_base::row::{Scalar, rolling_file::Aggregate};
 
@@ -10,12 +10,14 @@ use super::{
     timeline::{Timeline, Window},
 };
 
-/// The weight of an event of this age. `libm` gives the same bits on every machine, which replicas rely on; `f64::exp2` does not.
+/// The weight of an event of this age. `libm` gives the same bits on every machine, which replicas rely on;
+/// `f64::exp2` does not.
 pub(super) fn weight(age_ms: i64, half_life_ms: i64) -> f64 {
     libm::exp2(-(age_ms as f64) / half_life_ms as f64)
 }
 
-/// The decayed aggregate of a window, as of its end. None if a tile has events on both sides of that end: the heaviest would be lost.
+/// The decayed aggregate of a window, as of its end. None if a tile has events on both sides of that end: the
+/// heaviest would be lost.
 pub(super) fn read(
     aggregate: Aggregate,
     half_life_ms: i64,

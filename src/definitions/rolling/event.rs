@@ -26,7 +26,8 @@ const LABEL: u8 = 2;
 const REVERSAL: u8 = 3;
 const LABEL_BYTES: usize = 3 * size_of::<i64>();
 
-/// Identifies the row of an event by a hash of its key. A row that is removed and written again has the same id.
+/// Identifies the row of an event by a hash of its key. A row that is removed and written again has the same
+/// id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RowId(pub u64);
 
@@ -78,7 +79,8 @@ impl<'a> Event<'a> {
         })
     }
 
-    /// The start and the row of the interval that a label begins or a reversal ends; none for the creation of a row.
+    /// The start and the row of the interval that a label begins or a reversal ends; none for the creation of
+    /// a row.
     #[inline]
     pub fn interval(self) -> Option<(i64, u64)> {
         self.label().map(|label| (label.from, label.row))

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use embergrid_base::row::{Scalar, VectorRef};
 use smallvec::SmallVec;
 
-/// Columns of a row, by index, and their values. Most borrow from the window state; a sequence is assembled, and owned.
+/// Columns of a row, by index, and their values. Most borrow from the window state; a sequence is assembled,
+/// and owned.
 #[derive(Debug, Default, PartialEq)]
 pub struct Features<'a> {
     scalars: SmallVec<[(usize, Scalar<'a>); 4]>,

@@ -1,7 +1,7 @@
 //! The horizon: the latest event time among the rows that have expired (protocol rule 67).
 //!
-//! A job that computes windows from the stored rows cannot count the events of expired rows. So a value whose window reaches back
-//! to the horizon is missing: it might be too low.
+//! A job that computes windows from the stored rows cannot count the events of expired rows. So a value whose
+//! window reaches back to the horizon is missing: it might be too low.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Plan;
 
-/// The horizons of a map's own windows and of its sections, by their ids. An id has none if no row with an event for it has expired.
+/// The horizons of a map's own windows and of its sections, by their ids. An id has none if no row with an
+/// event for it has expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Horizons(BTreeMap<MapId, Timestamp>);
 
@@ -56,7 +57,8 @@ impl Plan {
         })
     }
 
-    /// Each series that lacks the events of expired rows, with its horizon. `horizons` has those by the names of the features.
+    /// Each series that lacks the events of expired rows, with its horizon. `horizons` has those by the names
+    /// of the features.
     pub(crate) fn series_horizons(&self, horizons: &BTreeMap<String, Timestamp>) -> Vec<(usize, Timestamp)> {
         let mut found = Vec::new();
         for (index, series) in self.series.iter().enumerate() {

@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 
 /// Tiles of one window: its old edge moves in steps of at most this part of it.
 const WINDOW_STEPS: i64 = 48;
-/// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
+/// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as
+/// many times the tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 
-/// The series of a map's window states. A later layout of the map appends series, retires them, or has another lateness or `keep`.
+/// The series of a map's window states. A later layout of the map appends series, retires them, or has
+/// another lateness or `keep`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) series: Vec<Series>,
@@ -29,7 +31,8 @@ pub(super) struct Series {
     pub(super) is_of_labels: bool,
     /// Whether its samples begin with their [origin](super::origin).
     pub(super) is_traced: bool,
-    /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the order of their arrival.
+    /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the
+    /// order of their arrival.
     pub(super) sorts_ties_as: Option<Kind>,
 }
 
@@ -63,7 +66,8 @@ impl Layout {
         from + self.series.iter().skip(from).take_while(|series| series.windows_ms.is_empty()).count()
     }
 
-    /// For how many milliseconds a window state is kept after its last change: until no event on time can read anything of it.
+    /// For how many milliseconds a window state is kept after its last change: until no event on time can
+    /// read anything of it.
     pub fn retention_ms(&self) -> i64 {
         self.reach_ms().saturating_add(MAX_AHEAD_MS)
     }

@@ -1,11 +1,11 @@
 //! PURE: rolling features: aggregates over the earlier events of an entity (protocol rules 27 to 36).
 //!
-//! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an *event*, and reads the row's features
-//! from the *window state* of its entity. A [`Layout`] is the part of a plan that every replica needs: it folds an event into a
-//! window state, and evaluates no expression.
+//! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an *event*, and reads the
+//! row's features from the *window state* of its entity. A [`Layout`] is the part of a plan that every
+//! replica needs: it folds an event into a window state, and evaluates no expression.
 //!
-//! A window state has one *series* for each value that is aggregated; features over the same value share it. Each kind of
-//! series keeps as little as its aggregates need:
+//! A window state has one *series* for each value that is aggregated; features over the same value share it.
+//! Each kind of series keeps as little as its aggregates need:
 //!
 //! | series | aggregates | keeps |
 //! |---|---|---|
@@ -16,7 +16,8 @@
 //! | `sequence` | sequence | the events that a window can end with, and `n` before those |
 //! | `ledger` | count, sum, mean, stddev, distinct, unseen and last, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
 //!
-//! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
+//! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended
+//! earlier.
 
 mod bound;
 mod compile;

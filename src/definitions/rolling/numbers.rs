@@ -1,8 +1,8 @@
 //! Series for count, sum, mean, min, max and stddev: the newest events one by one, older ones in tiles.
 //!
-//! A tile summarises events that are close in time, and is in a window if its last event is. So the window's new edge
-//! slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the clock: neighbours merge while
-//! they span no more than [`Timeline::tile_ms`].
+//! A tile summarises events that are close in time, and is in a window if its last event is. So the window's
+//! new edge slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the
+//! clock: neighbours merge while they span no more than [`Timeline::tile_ms`].
 //!
 //! ```text
 //! length of the events (LEB128)

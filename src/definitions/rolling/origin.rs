@@ -1,7 +1,9 @@
-//! Provenance of the values of `first`, `last` and `sequence`, by which an erasure finds them after their rows are gone (protocol rule 95).
+//! Provenance of the values of `first`, `last` and `sequence`, by which an erasure finds them after their
+//! rows are gone (protocol rule 95).
 //!
-//! The *origin* of a value has a [`Tag`] for each entity of its row. A series that is *traced* keeps it with each sample, and a row
-//! that copies the value keeps it in a hidden column. For a sequence, that has the tags of all its events.
+//! The *origin* of a value has a [`Tag`] for each entity of its row. A series that is *traced* keeps it with
+//! each sample, and a row that copies the value keeps it in a hidden column. For a sequence, that has the
+//! tags of all its events.
 //!
 //! ```text
 //! origin   the tags (8 each)
@@ -21,8 +23,8 @@ use smallvec::SmallVec;
 use super::{Event, Layout, timeline::take_section};
 use crate::expr::{Expr, Source, StepBudget};
 
-/// 64 bits of the BLAKE3 hash of one entity, such as the card `c-1`. Rows are removed by it, so a client who chooses a device id must
-/// not be able to hit the tag of another.
+/// 64 bits of the BLAKE3 hash of one entity, such as the card `c-1`. Rows are removed by it, so a client who
+/// chooses a device id must not be able to hit the tag of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tag(pub [u8; 8]);
 
@@ -108,8 +110,8 @@ pub(crate) fn is_copy(feature: &Feature) -> bool {
     matches!(feature.aggregate, Aggregate::First | Aggregate::Last | Aggregate::Sequence)
 }
 
-/// Whether a feature copies texts. Of the map's own entity only those are traced: nearly every map has the `last` time or place,
-/// whose origins would be several times as long as the values.
+/// Whether a feature copies texts. Of the map's own entity only those are traced: nearly every map has the
+/// `last` time or place, whose origins would be several times as long as the values.
 pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
     is_copy(feature)
         && schema.named(&feature.name).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))

@@ -1,4 +1,5 @@
-//! The compiled rolling features of a map: from a row to its event, and from a window state to the row's features.
+//! The compiled rolling features of a map: from a row to its event, and from a window state to the row's
+//! features.
 
 use std::{ops::Range, sync::Arc};
 
@@ -40,7 +41,8 @@ pub struct Plan {
     /// The column of the time at which the row was admitted.
     pub admitted: usize,
     pub(super) series: Vec<SeriesPlan>,
-    /// The columns of the active features, and then those of retired ones, each followed by that of its origin.
+    /// The columns of the active features, and then those of retired ones, each followed by that of its
+    /// origin.
     pub(crate) columns: Vec<usize>,
     pub(super) future: FutureEvents,
     /// The entities that the [origins](origin) of its values name.
@@ -108,8 +110,8 @@ impl Plan {
         Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
     }
 
-    /// The cluster time at which a stored row was admitted, in microseconds. A row that is older than `[rolling]` counts as known
-    /// from its event time on, like history.
+    /// The cluster time at which a stored row was admitted, in microseconds. A row that is older than
+    /// `[rolling]` counts as known from its event time on, like history.
     pub fn admitted_us(&self, row: RowRef<'_>) -> i64 {
         row.i64(self.admitted).unwrap_or_else(|| self.stated_time(row).as_micros())
     }
@@ -153,13 +155,15 @@ impl Plan {
         }
     }
 
-    /// The time that features "as of now" are read at: an event that is a little ahead of the clock is included.
+    /// The time that features "as of now" are read at: an event that is a little ahead of the clock is
+    /// included.
     pub fn present(state: WindowState<'_>, now: Timestamp) -> Timestamp {
         state.newest().map_or(now, |newest| now.max(Timestamp(newest)))
     }
 
-    /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that
-    /// this is not the time that the writer stated. A feature whose `where` fails skips the event, and `failed` gets its column.
+    /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that this is
+    /// not the time that the writer stated. A feature whose `where` fails skips the event, and `failed` gets
+    /// its column.
     ///
     /// # Errors
     /// `invalid` if `of` fails on the row, the steps run out, or a value for `first` or `last` is too long.
@@ -173,7 +177,8 @@ impl Plan {
         self.pack_event(row, time, is_replaced, 0..self.series.len(), failed)
     }
 
-    /// Packs an event for `series` only. `None` if it affects none of them. The errors are those of [`Plan::event`].
+    /// Packs an event for `series` only. `None` if it affects none of them. The errors are those of
+    /// [`Plan::event`].
     pub fn partial_event(
         &self,
         row: &Source<'_>,
@@ -216,8 +221,9 @@ impl Plan {
         Ok(event)
     }
 
-    /// The features at an [event time](Plan::event_time), of the first `ready` series. Those that are missing are left out: all for
-    /// an event that is too late, `unseen` without a row, and those that the window state cannot tell.
+    /// The features at an [event time](Plan::event_time), of the first `ready` series. Those that are missing
+    /// are left out: all for an event that is too late, `unseen` without a row, and those that the window
+    /// state cannot tell.
     pub fn features<'a>(
         &'a self,
         state: WindowState<'a>,
@@ -235,8 +241,8 @@ impl Plan {
         features
     }
 
-    /// Whether [`features`](Plan::features) leaves out one because it needs labels that the window state no longer keeps
-    /// individually (protocol rule 94).
+    /// Whether [`features`](Plan::features) leaves out one because it needs labels that the window state no
+    /// longer keeps individually (protocol rule 94).
     #[cold]
     pub fn lacks_labels(&self, state: WindowState<'_>, ready: usize, Timestamp(until): Timestamp) -> bool {
         self.series.iter().zip(state.at(until).timelines(&self.layout)).take(ready).any(
@@ -247,8 +253,9 @@ impl Plan {
         )
     }
 
-    /// The [`features`](Plan::features) of an event, and the window state with the event [folded](WindowState::fold)
-    /// in. Each series is parsed once for both. `layout` is the plan's, as the replicas have it.
+    /// The [`features`](Plan::features) of an event, and the window state with the event
+    /// [folded](WindowState::fold) in. Each series is parsed once for both. `layout` is the plan's, as the
+    /// replicas have it.
     pub fn read_and_fold<'a>(
         &self,
         (state, layout): (WindowState<'a>, &'a Layout),
@@ -317,7 +324,8 @@ impl Plan {
         series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns)
     }
 
-    /// The columns that the feature in `column` is computed from, beside entity and time. None for any other column.
+    /// The columns that the feature in `column` is computed from, beside entity and time. None for any other
+    /// column.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let computes = move |series: &&SeriesPlan| {
             series.features.iter().flat_map(FeaturePlan::columns).any(|at| at == column)
@@ -330,8 +338,8 @@ impl Plan {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 
-    /// Whether a row lacks a column that the feature in `column` is computed from. So do its predecessors, and a backfill would
-    /// take their missing values for nulls.
+    /// Whether a row lacks a column that the feature in `column` is computed from. So do its predecessors,
+    /// and a backfill would take their missing values for nulls.
     pub fn lacks_sources(&self, row: RowRef<'_>, column: usize) -> bool {
         self.sources(column).any(|at| row.lacks(at))
     }
@@ -537,7 +545,8 @@ impl FeaturePlan {
         std::iter::once(self.column).chain(self.origin)
     }
 
-    /// Adds the value of `first` or `last` with its origin, given the sample that the window has. An erased one is missing.
+    /// Adds the value of `first` or `last` with its origin, given the sample that the window has. An erased
+    /// one is missing.
     #[inline(always)]
     pub(super) fn push_copy<'a>(&self, sample: Option<&'a [u8]>, is_traced: bool, out: &mut Features<'a>) {
         let (origin, value) = match sample {

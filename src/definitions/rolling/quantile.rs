@@ -7,7 +7,8 @@ use super::{
     timeline::{Timeline, Window},
 };
 
-/// The quantile `q` of the values of a window's newest `keep` events; null without values. None if one of those may be in a tile.
+/// The quantile `q` of the values of a window's newest `keep` events; null without values. None if one of
+/// those may be in a tile.
 pub(super) fn read(q: f64, keep: usize, timeline: &Timeline<'_>, window: Window) -> Option<Scalar<'static>> {
     let mut values = Vec::new();
     let mut after = window.after;
@@ -25,7 +26,8 @@ pub(super) fn read(q: f64, keep: usize, timeline: &Timeline<'_>, window: Window)
     Some(interpolate(&mut values, q).map_or(Scalar::Null, Scalar::F64))
 }
 
-/// Linear interpolation between the two nearest ranks: definition 7 of Hyndman and Fan (1996). It reorders the values.
+/// Linear interpolation between the two nearest ranks: definition 7 of Hyndman and Fan (1996). It reorders
+/// the values.
 fn interpolate(values: &mut [f64], q: f64) -> Option<f64> {
     let rank = q * values.len().checked_sub(1)? as f64;
     let (_, &mut lower, greater) = values.select_nth_unstable_by(rank as usize, f64::total_cmp);

@@ -1,7 +1,8 @@
 //! Series for sequence: the values of each event as `f32`, packed as in [`values`].
 //!
-//! It keeps the events that a late one can fall between, and `n` before those. If they are too many, a *gap* takes the place of the
-//! oldest. A sequence that reaches the gap is missing: it is never shortened, or filled with other events.
+//! It keeps the events that a late one can fall between, and `n` before those. If they are too many, a *gap*
+//! takes the place of the oldest. A sequence that reaches the gap is missing: it is never shortened, or
+//! filled with other events.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -17,7 +18,8 @@ use super::{
     values,
 };
 
-/// The last sample of a series that has dropped events up to this sample's time. That of an event is longer, or empty once erased.
+/// The last sample of a series that has dropped events up to this sample's time. That of an event is longer,
+/// or empty once erased.
 const GAP: &[u8] = &[0];
 
 /// A value as a packed element. Null is NaN, and all NaN have the same bits.
@@ -54,7 +56,8 @@ pub(super) fn fold<'a>(
     }
 }
 
-/// The samples of the newest `n` events of a window, newest first; none if the series has dropped one that may be among them.
+/// The samples of the newest `n` events of a window, newest first; none if the series has dropped one that
+/// may be among them.
 fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&'a [u8]>> {
     let mut rest = timeline.bytes;
     let mut samples = Vec::with_capacity(n);
@@ -69,8 +72,8 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&
     Some(samples)
 }
 
-/// The elements of a sequence of `bytes` bytes, oldest first and padded at the front, and its origin: each tag of its events once.
-/// None if one of those is erased.
+/// The elements of a sequence of `bytes` bytes, oldest first and padded at the front, and its origin: each
+/// tag of its events once. None if one of those is erased.
 fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut elements = pad.to_le_bytes().repeat(bytes / size_of::<f32>());
     let mut free = &mut elements[..];
@@ -86,7 +89,8 @@ fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Optio
     Some((elements, tags.into_iter().flat_map(|tag| tag.0).collect()))
 }
 
-/// Adds the sequence of a window with its origin, unless it is missing. With fewer than `n` events and no `pad` it is null.
+/// Adds the sequence of a window with its origin, unless it is missing. With fewer than `n` events and no
+/// `pad` it is null.
 pub(super) fn read(
     feature: &FeaturePlan,
     n: usize,

@@ -1,11 +1,12 @@
 //! Series for distinct and unseen: occurrences of values, each a time and a hash of 40 bits.
 //!
-//! An occurrence is dropped when every window that holds it has another one of the same value. A large set is sampled: an
-//! occurrence is dropped when [`EXACT_VALUES`] newer values have smaller hashes. Every window then still has its smallest
-//! hashes, which give the KMV estimate (Beyer et al., SIGMOD 2007; over sliding windows: Fusy and Giroire, ANALCO 2007).
+//! An occurrence is dropped when every window that holds it has another one of the same value. A large set is
+//! sampled: an occurrence is dropped when [`EXACT_VALUES`] newer values have smaller hashes. Every window
+//! then still has its smallest hashes, which give the KMV estimate (Beyer et al., SIGMOD 2007; over sliding
+//! windows: Fusy and Giroire, ANALCO 2007).
 //!
-//! A hot entity has thousands of occurrences, so they are never unpacked as a whole: times are found by binary search, and scans
-//! compare only hashes.
+//! A hot entity has thousands of occurrences, so they are never unpacked as a whole: times are found by
+//! binary search, and scans compare only hashes.
 
 use std::collections::BinaryHeap;
 
@@ -20,8 +21,8 @@ pub(super) const EXACT_VALUES: usize = 512;
 const MAX_PAIRWISE: usize = 8;
 /// A large set is sampled whenever its length reaches a multiple of this.
 const SAMPLE_EVERY: usize = 128;
-/// The most occurrences. Sampling stays below it, unless the values were chosen for their hashes, or many of them recur
-/// during a lateness of many windows.
+/// The most occurrences. Sampling stays below it, unless the values were chosen for their hashes, or many of
+/// them recur during a lateness of many windows.
 pub(super) const MAX_OCCURRENCES: usize = 16_384;
 pub(super) const HASH_BYTES: usize = 5;
 /// A sentinel hash: the series was cut off here, and a window that reaches this far is unknown.
@@ -167,7 +168,8 @@ impl<const N: usize> Editor<'_, N> {
             self.out.extend_from_slice(&hash_of(value).to_le_bytes()[..HASH_BYTES]);
         }
         self.out.extend_from_slice(earlier.items.as_flattened());
-        // Occurrences that no late event can precede any more make older ones redundant. Few are looked at, to bound the work.
+        // Occurrences that no late event can precede any more make older ones redundant. Few are looked at,
+        // to bound the work.
         let settling = old
             .split(self.packing.settled())
             .1
@@ -193,8 +195,8 @@ impl<const N: usize> Editor<'_, N> {
         self.start + index * N
     }
 
-    /// Drops the occurrences of a value that no window needs: those before a settled one, and those between two others that are no
-    /// further apart than the shortest window.
+    /// Drops the occurrences of a value that no window needs: those before a settled one, and those between
+    /// two others that are no further apart than the shortest window.
     fn drop_redundant(&mut self, hash: u64) {
         let mut set = self.occurrences();
         let Some(first) = set.find(hash, 0) else { return };
@@ -248,7 +250,8 @@ impl<const N: usize> Editor<'_, N> {
 
 /// The KMV sketch of a window.
 struct Sketch {
-    /// The hashes below this one are complete from the window's old edge on; none are if the series was cut off there.
+    /// The hashes below this one are complete from the window's old edge on; none are if the series was cut
+    /// off there.
     threshold: u64,
     /// The number of distinct hashes below the threshold in the window.
     sampled: usize,
@@ -257,8 +260,8 @@ struct Sketch {
 impl Sketch {
     /// `set` has the occurrences from the window's old edge on, and the window ends at `until`.
     fn of<const N: usize>(set: Occurrences<'_, N>, until: i64) -> Self {
-        // Sampling has left only hashes below about the threshold at the old edge, so those rule out most others. A bound that
-        // turns out too low costs a second pass, and does not change the result.
+        // Sampling has left only hashes below about the threshold at the old edge, so those rule out most
+        // others. A bound that turns out too low costs a second pass, and does not change the result.
         let bound = set.hashes().rev().take(32).max().map_or(ALL, |hash| hash + hash / 4);
         let mut hashes = distinct_below(set, until, bound);
         if hashes.len() < EXACT_VALUES && bound < ALL {

@@ -1,7 +1,8 @@
 //! The format that all kinds of series share: items in the order of their event times, newest first.
 //!
-//! Of equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of its time; the
-//! others follow from the entity's newest time, so that items are copied as they are when that time moves on.
+//! Of equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of
+//! its time; the others follow from the entity's newest time, so that items are copied as they are when that
+//! time moves on.
 
 use super::layout::Series;
 

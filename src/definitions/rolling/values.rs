@@ -1,6 +1,7 @@
 //! Series for first and last: packed values, each behind its time and its length (LEB128).
 //!
-//! Beyond the events that are kept exactly, a value is dropped if its neighbours are no further apart than a tile.
+//! Beyond the events that are kept exactly, a value is dropped if its neighbours are no further apart than a
+//! tile.
 
 use std::cmp::Ordering;
 
@@ -98,7 +99,8 @@ pub(super) fn fold<'a>(
     }
 }
 
-/// Appends a traced series without the values whose origins have an erased tag. Their times stay, so no other value takes their place.
+/// Appends a traced series without the values whose origins have an erased tag. Their times stay, so no other
+/// value takes their place.
 pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> bool, out: &mut Vec<u8>) {
     let mut rest = timeline.bytes;
     while let Some(Sample { time, value }) = take(timeline, &mut rest) {
@@ -125,7 +127,8 @@ pub(super) fn take_merged<'a>(
     }
 }
 
-/// Whether a new sample has a lesser value than the first packed one; none if the series does not sort ties, or a value is erased.
+/// Whether a new sample has a lesser value than the first packed one; none if the series does not sort ties,
+/// or a value is erased.
 #[cold]
 fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> Option<bool> {
     let kind = timeline.series.sorts_ties_as?;

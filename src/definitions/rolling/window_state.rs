@@ -8,12 +8,14 @@
 //! for each series   its length (LEB128) and its bytes
 //! ```
 //!
-//! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the present may be an
-//! *outlier*: its date may be wrong. Until a later event confirms that time, the window state keeps a *fallback*, which has all
-//! events before it. One replaced time does not confirm another (protocol rule 31).
+//! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the
+//! present may be an *outlier*: its date may be wrong. Until a later event confirms that time, the window
+//! state keeps a *fallback*, which has all events before it. One replaced time does not confirm another
+//! (protocol rule 31).
 //!
-//! A window state has its own lateness because the map's can change. It has dropped what only a later event would read, so its
-//! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
+//! A window state has its own lateness because the map's can change. It has dropped what only a later event
+//! would read, so its lateness grows no faster than its newest time: the earliest time that gets features
+//! never moves back (protocol rule 34).
 
 use super::{
     Event, Events, LabelChange, Layout, Tag,
@@ -28,8 +30,8 @@ const OUTLIER_MS: i64 = 30 * 86_400_000;
 const LATENESS_BYTES: usize = 5;
 const HEADER_BYTES: usize = size_of::<i64>() + LATENESS_BYTES;
 
-/// The lead, in milliseconds, beyond which an event is an outlier relative to another. A time that was replaced says
-/// nothing about the others.
+/// The lead, in milliseconds, beyond which an event is an outlier relative to another. A time that was
+/// replaced says nothing about the others.
 fn outlier_ms(is_replaced: bool) -> i64 {
     if is_replaced { 0 } else { OUTLIER_MS }
 }
@@ -45,7 +47,8 @@ struct Fallback<'a> {
 }
 
 impl Fallback<'_> {
-    /// Whether an event at this time reads it: one that is far behind the outliers, or nearer to the others than to them.
+    /// Whether an event at this time reads it: one that is far behind the outliers, or nearer to the others
+    /// than to them.
     fn serves(self, time: i64) -> bool {
         let behind_ms = self.since.saturating_sub(time);
         let is_nearer = self.state.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
@@ -71,7 +74,8 @@ impl<'a> WindowState<'a> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
     }
 
-    /// The time from which on its events are treated as outliers; none if its newest time is confirmed, or is its only one.
+    /// The time from which on its events are treated as outliers; none if its newest time is confirmed, or is
+    /// its only one.
     pub fn outliers_since(self) -> Option<i64> {
         let fallback =
             self.fallback().filter(|fallback| fallback.is_replaced || fallback.state.newest().is_some());
@@ -83,12 +87,14 @@ impl<'a> WindowState<'a> {
         self.fallback().is_some_and(|fallback| fallback.serves(time) && fallback.state.newest() <= Some(time))
     }
 
-    /// The window state that an event at this time reads: the fallback, if the newest events are outliers for it.
+    /// The window state that an event at this time reads: the fallback, if the newest events are outliers for
+    /// it.
     pub(super) fn at(self, time: i64) -> Self {
         self.fallback().filter(|fallback| fallback.serves(time)).map_or(self, |fallback| fallback.state)
     }
 
-    /// The window state that has all events before this time and no outlier; none if it has confirmed a time from there on.
+    /// The window state that has all events before this time and no outlier; none if it has confirmed a time
+    /// from there on.
     fn before(self, time: i64) -> Option<Self> {
         if self.newest().is_none_or(|newest| newest < time) {
             return Some(self);
@@ -144,7 +150,8 @@ impl<'a> WindowState<'a> {
             .map(move |series| Timeline::new(series, take_section(&mut rest), newest, lateness_ms))
     }
 
-    /// The window state with one more event. The same events in the same order give the same bytes on every machine.
+    /// The window state with one more event. The same events in the same order give the same bytes on every
+    /// machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
         match event.label() {
             Some(LabelChange { until: Some(_), .. }) => self.with_reversal(layout, event),
@@ -152,7 +159,8 @@ impl<'a> WindowState<'a> {
         }
     }
 
-    /// A reversal neither moves the newest time nor confirms it, so it makes no row late. It begins no window state.
+    /// A reversal neither moves the newest time nor confirms it, so it makes no row late. It begins no window
+    /// state.
     #[cold]
     fn with_reversal(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
         let Some(newest) = self.newest() else { return Vec::new() };
@@ -166,7 +174,8 @@ impl<'a> WindowState<'a> {
         packer.out
     }
 
-    /// [Folds](Self::fold) an event, and in the same pass shows each series of the window state that the event [reads](Self::at).
+    /// [Folds](Self::fold) an event, and in the same pass shows each series of the window state that the
+    /// event [reads](Self::at).
     pub(super) fn visit_and_fold(
         self,
         layout: &'a Layout,
@@ -205,7 +214,8 @@ impl<'a> WindowState<'a> {
         events.fold(None, fold).unwrap_or_else(|| self.0.to_vec())
     }
 
-    /// The window state without the values of `first`, `last` and `sequence` that came from erased entities (protocol rule 95).
+    /// The window state without the values of `first`, `last` and `sequence` that came from erased entities
+    /// (protocol rule 95).
     pub fn erase(self, layout: &Layout, is_erased: &mut dyn FnMut(Tag) -> bool) -> Vec<u8> {
         let Some(header) = self.0.get(..HEADER_BYTES) else { return Vec::new() };
         let mut out = header.to_vec();
@@ -252,7 +262,8 @@ impl<'a> WindowState<'a> {
         packer.out
     }
 
-    /// The first `kept` series of this window state, and the others of `rebuilt`. So is its fallback, where both can give one.
+    /// The first `kept` series of this window state, and the others of `rebuilt`. So is its fallback, where
+    /// both can give one.
     pub fn backfill(self, layout: &Layout, kept: usize, rebuilt: WindowState<'_>) -> Vec<u8> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
         let replaced = self.fallback().filter(|own| own.is_replaced);

@@ -1,4 +1,5 @@
-//! The program under construction. Each module of [`kernels`](super::kernels) adds the methods that emit its instructions.
+//! The program under construction. Each module of [`kernels`](super::kernels) adds the methods that emit its
+//! instructions.
 
 use foldhash::HashMap;
 use pulp::bytemuck::Pod;
@@ -93,7 +94,8 @@ impl Builder {
         }
     }
 
-    /// Adds an instruction with a result of `width` columns. The kernel gets each operand as contiguous columns of `I`.
+    /// Adds an instruction with a result of `width` columns. The kernel gets each operand as contiguous
+    /// columns of `I`.
     pub(super) fn emit<I: Pod, O: Pod, const N: usize>(
         &mut self,
         operands: [&[Term]; N],

@@ -6,9 +6,10 @@
 //! load: reshapes, slices and most casts cost nothing, and a run allocates only its outputs. A single row is
 //! a tile of one lane.
 //!
-//! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower) has no program,
-//! and a program that meets an unusual value (an index out of range, a huge integer) *bails out*: the plan runs the batch and
-//! reports any error. `None` means one of these two throughout this module; [`compile`] turns it into a reason.
+//! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower)
+//! has no program, and a program that meets an unusual value (an index out of range, a huge integer) *bails
+//! out*: the plan runs the batch and reports any error. `None` means one of these two throughout this module;
+//! [`compile`] turns it into a reason.
 
 mod allocate;
 mod builder;

@@ -60,7 +60,8 @@ impl Precision {
     }
 }
 
-/// Integers are smaller than this in magnitude, so that `f64` computes their sums, quotients and remainders exactly.
+/// Integers are smaller than this in magnitude, so that `f64` computes their sums, quotients and remainders
+/// exactly.
 pub(super) const INTEGER_LIMIT: i64 = 1 << 51;
 /// Adding this to an integer within the limit moves the integer into the low bits: a conversion that AVX2 can
 /// vectorise.

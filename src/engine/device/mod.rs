@@ -1,10 +1,10 @@
 //! burn's backends behind an object-safe trait, so that nothing else in the engine is generic over a backend.
 //!
-//! [`Device`] is a small set of primitives, implemented once for all backends in [`generic`]. Kernels use it through
-//! [`DeviceTensor`], which charges the budget for each primitive before it runs.
+//! [`Device`] is a small set of primitives, implemented once for all backends in [`generic`]. Kernels use it
+//! through [`DeviceTensor`], which charges the budget for each primitive before it runs.
 //!
-//! A tensor on a device has at least one element, one to [`MAX_RANK`] dimensions and row-major layout. burn-ndarray panics
-//! on many operations otherwise.
+//! A tensor on a device has at least one element, one to [`MAX_RANK`] dimensions and row-major layout.
+//! burn-ndarray panics on many operations otherwise.
 
 mod generic;
 #[cfg(feature = "gpu")]
@@ -37,8 +37,8 @@ pub(crate) fn ndarray() -> &'static dyn Device {
     &NDARRAY[0]
 }
 
-/// burn-ndarray as the backend `native` uses it, mainly for matrix products. The operator charges the work, as it does for a
-/// native kernel, and its primitives add none.
+/// burn-ndarray as the backend `native` uses it, mainly for matrix products. The operator charges the work,
+/// as it does for a native kernel, and its primitives add none.
 pub(crate) fn native() -> &'static dyn Device {
     &NDARRAY[1]
 }
@@ -70,8 +70,8 @@ impl From<Fault> for Reason {
 /// A backend's tensor, with its type erased.
 type Handle = Arc<dyn Any + Send + Sync>;
 
-/// A device of a burn backend. Operands have equal ranks and valid shapes; `None` means that there is no such primitive for
-/// their element types.
+/// A device of a burn backend. Operands have equal ranks and valid shapes; `None` means that there is no such
+/// primitive for their element types.
 pub(crate) trait Device: Send + Sync {
     /// Whether the device computes with this element type.
     fn supports(&self, dtype: DType) -> bool;

@@ -18,8 +18,8 @@ const NO_PRIMITIVE: Fault = Fault::Unsupported("this element type");
 
 /// A tensor on a device. Clones share the elements.
 ///
-/// It may have any rank: a scalar, or a tensor of more than [`MAX_RANK`] dimensions, is stored as a vector. The memory of
-/// each result stays charged to the budget until the kernel ends.
+/// It may have any rank: a scalar, or a tensor of more than [`MAX_RANK`] dimensions, is stored as a vector.
+/// The memory of each result stays charged to the budget until the kernel ends.
 #[derive(Clone)]
 pub(crate) struct DeviceTensor {
     device: &'static dyn Device,
@@ -97,7 +97,8 @@ impl DeviceTensor {
         std::ptr::addr_eq(self.device, super::ndarray())
     }
 
-    /// Charges work that a primitive takes on the backend `ndarray` only, whose loops are often scalar or build an array view in each step.
+    /// Charges work that a primitive takes on the backend `ndarray` only, whose loops are often scalar or
+    /// build an array view in each step.
     pub(crate) fn charge_on_cpu(&self, units: usize) -> Result<(), Reason> {
         if self.is_on_cpu() { budget::work(units) } else { Ok(()) }
     }
@@ -223,7 +224,8 @@ impl DeviceTensor {
         self.compute((&self.shape, self.dtype), scratch, &scatter)
     }
 
-    /// The target type must represent every value, or be a float or boolean: burn panics on values out of range.
+    /// The target type must represent every value, or be a float or boolean: burn panics on values out of
+    /// range.
     pub(crate) fn cast(&self, to: DType) -> Result<Self, Fault> {
         if to == self.dtype {
             return Ok(self.clone());
@@ -300,8 +302,8 @@ impl DeviceTensor {
 
     /// Applies a layer to this tensor and further inputs.
     ///
-    /// The caller has validated all shapes and charged the work beyond that of writing the result. `scratch` is the number of
-    /// elements that burn needs besides the result.
+    /// The caller has validated all shapes and charged the work beyond that of writing the result. `scratch`
+    /// is the number of elements that burn needs besides the result.
     pub(crate) fn layer(
         &self,
         op: Layer<'_>,

@@ -27,7 +27,8 @@ const MIN_ROWS: usize = 17;
 /// The registers of larger trees would not fit into the cache, nor their offsets into 16 bits.
 const MAX_SPLITS: usize = 768;
 const _: () = assert!((BYTE + MAX_SPLITS) * TILE <= 1 << u16::BITS);
-/// The space for the registers of a tree's nodes. Every offset of 16 bits is within it, so none needs a bounds check.
+/// The space for the registers of a tree's nodes. Every offset of 16 bits is within it, so none needs a
+/// bounds check.
 const NODE_BYTES: usize = (1 << u16::BITS) + TILE;
 /// Bins are stored with this bit flipped, because AVX2 compares only signed bytes.
 const SIGN: u8 = 0x80;
@@ -38,9 +39,11 @@ pub(super) struct Binned<X> {
     columns: Vec<(usize, Vec<X>)>,
     /// One entry per tree of the forest; `None` if the tree uses another method.
     trees: Vec<Option<Tree>>,
-    /// The payloads of the leaves of all trees, padded so that every byte is a valid index from a tree's first one.
+    /// The payloads of the leaves of all trees, padded so that every byte is a valid index from a tree's
+    /// first one.
     payloads: Vec<X>,
-    /// The maximum number of leaves per tree. The registers hold the columns, then the leaf indices, then the splits' results.
+    /// The maximum number of leaves per tree. The registers hold the columns, then the leaf indices, then the
+    /// splits' results.
     leaves: usize,
     /// The minimum number of rows for which binning beats a descent. `None` if no tree is binned.
     min_rows: Option<usize>,

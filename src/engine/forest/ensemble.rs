@@ -42,7 +42,8 @@ pub struct Tree {
     pub weights: Vec<Weight>,
     /// The sets that [`Node::Member`] splits refer to.
     pub sets: Vec<Set>,
-    /// The cover of each node: the amount of training data that reached it. Empty if the file has none. Only TreeSHAP reads it.
+    /// The cover of each node: the amount of training data that reached it. Empty if the file has none. Only
+    /// TreeSHAP reads it.
     pub covers: Vec<f64>,
 }
 

@@ -54,8 +54,8 @@ impl<X: Scalar> Forest<X> {
     /// Compiles an ensemble.
     ///
     /// # Errors
-    /// If the ensemble exceeds `limits`, has a cycle, names a node, set, weight or target that doesn't exist, or holds
-    /// a weight that is NaN.
+    /// If the ensemble exceeds `limits`, has a cycle, names a node, set, weight or target that doesn't exist,
+    /// or holds a weight that is NaN.
     pub fn compile(ensemble: &Ensemble, limits: &Limits) -> Result<Forest<X>> {
         let features = compile::check(ensemble, limits)?;
         let lowered = compile::lower::<X>(ensemble, limits)?;

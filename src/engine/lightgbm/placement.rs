@@ -115,7 +115,8 @@ pub(super) fn fits(entries: &[Option<Categories>], infos: &[&str]) -> bool {
     entries.len() == infos.len() && entries.iter().zip(infos).all(fits)
 }
 
-/// The column of each list. `declared` is the parameter `categorical_feature`, as `2,5`. Fails if another alignment is plausible.
+/// The column of each list. `declared` is the parameter `categorical_feature`, as `2,5`. Fails if another
+/// alignment is plausible.
 pub(super) fn columns(
     lists: &[Categories],
     infos: &[&str],

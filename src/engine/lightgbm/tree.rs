@@ -89,8 +89,8 @@ pub(super) fn read<'a>(
     Ok(tree)
 }
 
-/// The training rows of the splits, then of the leaves. LightGBM's TreeSHAP uses these counts, not the weights. Predictions need
-/// neither, so a file may lack them.
+/// The training rows of the splits, then of the leaves. LightGBM's TreeSHAP uses these counts, not the
+/// weights. Predictions need neither, so a file may lack them.
 fn covers<'a>(block: &Block<'a>, lines: &mut Lines<'a>, splits: usize) -> Option<Vec<f64>> {
     let mut counts = |key, length| block.list::<f64>(lines, key, length).ok();
     Some([counts("internal_count", splits)?, counts("leaf_count", splits + 1)?].concat())

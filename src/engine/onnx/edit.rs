@@ -1,7 +1,7 @@
 //! Adds nodes, inputs and outputs to the graph of an ONNX file.
 //!
-//! New values get names with a prefix of their own. Those of new inputs and outputs become public last, and any inner value with
-//! such a name is renamed first: PyTorch's exporter, for one, calls a value `embedding`.
+//! New values get names with a prefix of their own. Those of new inputs and outputs become public last, and
+//! any inner value with such a name is renamed first: PyTorch's exporter, for one, calls a value `embedding`.
 
 use std::{collections::HashSet, fmt};
 
@@ -126,7 +126,8 @@ impl Editor {
         self.node("Cast", &[value], vec![int("to", element.into())])
     }
 
-    /// Adds an operator of version 1 of another domain, and returns its outputs. `name` identifies it in errors.
+    /// Adds an operator of version 1 of another domain, and returns its outputs. `name` identifies it in
+    /// errors.
     pub(crate) fn custom<const N: usize>(
         &mut self,
         (domain, operator): (&str, &str),

@@ -15,11 +15,12 @@ use super::{
 use crate::{Error, Limits, golden::read_file};
 use embergrid_types as types;
 
-/// Reads the model file at `path`, and makes it self-contained. An ONNX file with external initializers keeps only the fields that the
-/// engine reads; any other file is returned as it is.
+/// Reads the model file at `path`, and makes it self-contained. An ONNX file with external initializers keeps
+/// only the fields that the engine reads; any other file is returned as it is.
 ///
 /// # Errors
-/// `invalid` if a file cannot be read, external data lies outside of the model's directory, or the model exceeds `limits.bytes`.
+/// `invalid` if a file cannot be read, external data lies outside of the model's directory, or the model
+/// exceeds `limits.bytes`.
 pub fn read_model(path: &Path, limits: &Limits) -> types::Result<Vec<u8>> {
     embed(read_file(path, limits.bytes)?, path, limits)
         .map_err(|error| types::Error::from(error).within(path.display()))
@@ -85,7 +86,8 @@ impl<'a> Location<'a> {
     }
 }
 
-/// Resolves a file name that a model states. It refuses path traversal, also by links, because the file is uploaded.
+/// Resolves a file name that a model states. It refuses path traversal, also by links, because the file is
+/// uploaded.
 ///
 /// # Errors
 /// If there is no such file within `dir`.

@@ -1,7 +1,7 @@
 //! A walk over the wire format that counts what decoding would allocate, before anything is decoded.
 //!
-//! A message of two bytes in the file becomes a struct of hundreds in memory, so a length limit alone would let a
-//! small file take all memory.
+//! A message of two bytes in the file becomes a struct of hundreds in memory, so a length limit alone would
+//! let a small file take all memory.
 
 use prost::Message;
 

@@ -50,8 +50,8 @@ pub(super) fn rank(shape: &[usize], limits: &Limits) -> Result<(), Reason> {
     Error::limit("the rank of the output", shape.len(), limits.rank).map_err(|error| error.to_string())
 }
 
-/// The strides, in elements, of a tensor of `shape` that is broadcast to `target`. A broadcast axis has stride
-/// 0.
+/// The strides, in elements, of a tensor of `shape` that is broadcast to `target`. A broadcast axis has
+/// stride 0.
 pub(crate) fn strides(shape: &[usize], target: &[usize]) -> Dims {
     let mut strides: Dims = SmallVec::from_elem(0, target.len());
     let mut stride = 1;

@@ -1,5 +1,5 @@
-//! MatMul and Gemm, and Dense (internal), a native layer with constant weights. Gemm runs on burn, and so does MatMul, except for
-//! `f32` on the native backend.
+//! MatMul and Gemm, and Dense (internal), a native layer with constant weights. Gemm runs on burn, and so
+//! does MatMul, except for `f32` on the native backend.
 
 use std::sync::OnceLock;
 
@@ -80,8 +80,8 @@ impl Factors {
         [self.inner, self.columns.unwrap_or(1)]
     }
 
-    /// Calls `multiply` with each right matrix of the batch, the left rows that it multiplies, and their part of `out`. Charges the
-    /// budget for packing the matrices. No factor may be empty.
+    /// Calls `multiply` with each right matrix of the batch, the left rows that it multiplies, and their part
+    /// of `out`. Charges the budget for packing the matrices. No factor may be empty.
     pub(super) fn each_matrix<T, U>(
         &self,
         (left_shape, left): Of<'_, T>,

@@ -364,7 +364,8 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let no = args.view(2)?;
         let target = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&target, limit)?;
-        // A guard that replaces nothing, such as the one against NaN in PyTorch's attention, need not copy. The fold vectorizes.
+        // A guard that replaces nothing, such as the one against NaN in PyTorch's attention, need not copy.
+        // The fold vectorizes.
         if no.shape() == &target[..] && !condition.iter().fold(false, |any, holds| any | holds) {
             return args.take(2);
         }

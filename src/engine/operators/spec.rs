@@ -73,7 +73,8 @@ impl<'g> Spec<'g> {
         self.options.backend.unwrap_or_default().device().map_err(|error| Refusal::invalid(error.to_string()))
     }
 
-    /// The device for an operator that has no native kernel: burn-ndarray if the backend's lacks the type of input 0.
+    /// The device for an operator that has no native kernel: burn-ndarray if the backend's lacks the type of
+    /// input 0.
     pub(super) fn device_or_ndarray(&self) -> Result<&'static dyn Device, Refusal> {
         let device = self.device()?;
         Ok(if device.supports(self.dtype(0)?) { device } else { device::ndarray() })

@@ -33,7 +33,8 @@ impl WeightCache {
         entry.1.clone()
     }
 
-    /// The packed form of several tensors, such as 8-bit weights and their zero points, made by `pack` on the first call.
+    /// The packed form of several tensors, such as 8-bit weights and their zero points, made by `pack` on the
+    /// first call.
     pub(super) fn of_tensors<T: Any + Send + Sync>(
         &self,
         tensors: Vec<Arc<Tensor>>,

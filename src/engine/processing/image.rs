@@ -13,7 +13,8 @@ use embergrid_types::{Error, Result};
 /// The largest side that an image is resized to, in pixels.
 const MAX_SIZE: usize = 4_096;
 
-/// The steps from an image file to a tensor: convert to RGB, resize, crop the centre, scale to 0..1, normalise.
+/// The steps from an image file to a tensor: convert to RGB, resize, crop the centre, scale to 0..1,
+/// normalise.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Image {
     /// The size after resizing.

@@ -9,8 +9,8 @@ use crate::{
     operators::Spec,
 };
 
-/// Types the inputs of image files as bytes, which ONNX does not tell from strings. Only an input that nothing but a decoder reads
-/// is changed, so no other operator meets that type.
+/// Types the inputs of image files as bytes, which ONNX does not tell from strings. Only an input that
+/// nothing but a decoder reads is changed, so no other operator meets that type.
 pub(crate) fn type_images(graph: &mut Graph) {
     let uses = graph.uses();
     let mut is_image = vec![false; uses.len()];

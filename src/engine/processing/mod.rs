@@ -1,7 +1,9 @@
-//! Preprocessing and postprocessing as operators of the graph, so that a model of texts or images is one file like any other.
+//! Preprocessing and postprocessing as operators of the graph, so that a model of texts or images is one file
+//! like any other.
 //!
-//! [`Processing::embed`] rewrites an ONNX file once. A tokenizer or an image decoder becomes one operator of the domain
-//! `ai.embergrid`, which only a build with the feature `media` runs. Pooling and activations become standard operators.
+//! [`Processing::embed`] rewrites an ONNX file once. A tokenizer or an image decoder becomes one operator of
+//! the domain `ai.embergrid`, which only a build with the feature `media` runs. Pooling and activations
+//! become standard operators.
 
 mod head;
 mod image;
@@ -53,15 +55,18 @@ pub struct Processing<'a> {
     pub image: Option<Image>,
     /// The inputs that stay as they are. With a text or an image, the graph may have no others.
     pub inputs: Vec<&'a str>,
-    /// Outputs by name, each with the head that replaces it, if any. With a text or an image, the others are dropped.
+    /// Outputs by name, each with the head that replaces it, if any. With a text or an image, the others are
+    /// dropped.
     pub outputs: Vec<(&'a str, Option<Head<'a>>)>,
 }
 
 impl Processing<'_> {
-    /// Rewrites an ONNX file. The result keeps only the fields that the engine reads, and its outputs keep their order.
+    /// Rewrites an ONNX file. The result keeps only the fields that the engine reads, and its outputs keep
+    /// their order.
     ///
     /// # Errors
-    /// `invalid` if the file is unreadable, or its inputs and outputs do not fit. The tokenizer is checked when the result is loaded.
+    /// `invalid` if the file is unreadable, or its inputs and outputs do not fit. The tokenizer is checked
+    /// when the result is loaded.
     pub fn embed(&self, model: &[u8], limits: &Limits) -> Result<Vec<u8>> {
         let _budget = Budget::of_file(model.len(), limits);
         let mut editor = Editor::open(model, limits)?;

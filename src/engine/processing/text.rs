@@ -26,7 +26,8 @@ pub struct Text<'a> {
     pub tokenizer: &'a str,
     /// Whether a row has two texts.
     pub is_pair: bool,
-    /// The most tokens of a row, with the special ones. Texts lose their ends; in a pair, the longer one does first.
+    /// The most tokens of a row, with the special ones. Texts lose their ends; in a pair, the longer one does
+    /// first.
     pub max_tokens: usize,
     /// Precedes the first text of each row.
     pub prefix: &'a str,

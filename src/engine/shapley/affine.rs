@@ -31,8 +31,9 @@ impl Affine {
         size_of_val(&self.terms[..])
     }
 
-    /// Explains its value for a row: each element contributes `weight x (value - mean)`, and the base is the value at the means
-    /// (Linear SHAP: Lundberg and Lee, "A unified approach to interpreting model predictions", 2017).
+    /// Explains its value for a row: each element contributes `weight x (value - mean)`, and the base is the
+    /// value at the means (Linear SHAP: Lundberg and Lee, "A unified approach to interpreting model
+    /// predictions", 2017).
     ///
     /// # Panics
     /// If `row` or `means` is shorter than the model's inputs together.

@@ -1,4 +1,5 @@
-//! Recognises linear models by abstract interpretation: each column of each value is followed as an affine function of the inputs.
+//! Recognises linear models by abstract interpretation: each column of each value is followed as an affine
+//! function of the inputs.
 //!
 //! An operator without a rule gives an unknown value, and an output that depends on one has no linear margin.
 
@@ -188,7 +189,8 @@ impl Analysis<'_> {
         }
     }
 
-    /// Of two classes, the margin is the log-odds: the difference of the logits. One logit alone can rise while its probability falls.
+    /// Of two classes, the margin is the log-odds: the difference of the logits. One logit alone can rise
+    /// while its probability falls.
     fn softmax(&self, x: &Form) -> Option<Form> {
         if x.margins.len() != 2 {
             return Some(x.with(Link::Positive));

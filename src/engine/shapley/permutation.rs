@@ -1,8 +1,9 @@
 //! Shapley values of any model, estimated by antithetic permutation sampling.
 //!
-//! Starting from a reference row, the features take the explained row's values one by one, and each is credited with the change of the
-//! output. Every reference row is walked in one pseudo-random order and in its reverse (Mitchell et al., "Sampling permutations for
-//! Shapley value estimation", 2022). The contributions always add up, and are exact where features interact only in pairs.
+//! Starting from a reference row, the features take the explained row's values one by one, and each is
+//! credited with the change of the output. Every reference row is walked in one pseudo-random order and in
+//! its reverse (Mitchell et al., "Sampling permutations for Shapley value estimation", 2022). The
+//! contributions always add up, and are exact where features interact only in pairs.
 
 use super::Attribution;
 
@@ -28,8 +29,8 @@ pub fn evaluations(features: usize, references: usize) -> usize {
     2 * (features + 1) * references
 }
 
-/// Estimates the Shapley values of `features` features against `references` reference rows. The base is the mean output for those.
-/// The permutations are the same in every call.
+/// Estimates the Shapley values of `features` features against `references` reference rows. The base is the
+/// mean output for those. The permutations are the same in every call.
 ///
 /// `evaluate` gets the index of a reference row, and returns the model's output for each coalition.
 ///
@@ -59,7 +60,8 @@ pub fn estimate<E>(
     Ok(Attribution { base, contributions })
 }
 
-/// Fisher-Yates shuffle by the linear congruential generator of Knuth's MMIX. A library's sequence could change with its version.
+/// Fisher-Yates shuffle by the linear congruential generator of Knuth's MMIX. A library's sequence could
+/// change with its version.
 fn shuffle(items: &mut [usize], state: &mut u64) {
     for last in (1..items.len()).rev() {
         *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -17,7 +17,8 @@ pub(super) struct Block {
     pub(super) weights: Lanes,
 }
 
-/// The shortest rule that is exact for polynomials with this many coefficients; none above [`MAX_COEFFICIENTS`].
+/// The shortest rule that is exact for polynomials with this many coefficients; none above
+/// [`MAX_COEFFICIENTS`].
 pub(super) fn rule(coefficients: usize) -> Option<&'static [Block]> {
     const COUNT: usize = MAX_COEFFICIENTS / (2 * LANES) + 1;
     static RULES: [OnceLock<Vec<Block>>; COUNT] = [const { OnceLock::new() }; COUNT];

@@ -1,4 +1,5 @@
-//! The methods against the definition of Shapley values. The Python package's tests compare them with the libraries.
+//! The methods against the definition of Shapley values. The Python package's tests compare them with the
+//! libraries.
 
 use proptest::{collection::vec, prelude::*, sample::select};
 

@@ -1,18 +1,20 @@
 //! Path-dependent TreeSHAP for one tree, in `O(leaves x depth)`.
 //!
-//! On the path to a leaf of value `v`, let `z[j]` be the share of the training data that passes the splits on feature `j`, and `o[j]`
-//! 1 if the row passes them, else 0. With the factors `f[j](t) = z[j] + (o[j] - z[j]) t`, the leaf adds to the Shapley value of `i`
+//! On the path to a leaf of value `v`, let `z[j]` be the share of the training data that passes the splits on
+//! feature `j`, and `o[j]` 1 if the row passes them, else 0. With the factors
+//! `f[j](t) = z[j] + (o[j] - z[j]) t`, the leaf adds to the Shapley value of `i`
 //!
 //! ```text
 //! integral over 0..1 of  v * product of all f[j](t) * s[i](t) dt,   where s[i] = (o[i] - z[i]) / f[i]
 //! ```
 //!
-//! (Owen, "Multilinear extensions of games", 1972). As in Linear TreeSHAP (Yu et al., 2022), one pass down the tree builds the
-//! products, and one pass up sums them. Each edge credits its feature with the sum below it, times the change of `s` since the
-//! previous edge on that feature; these changes telescope.
+//! (Owen, "Multilinear extensions of games", 1972). As in Linear TreeSHAP (Yu et al., 2022), one pass down
+//! the tree builds the products, and one pass up sums them. Each edge credits its feature with the sum below
+//! it, times the change of `s` since the previous edge on that feature; these changes telescope.
 //!
-//! The polynomials are held as their values at Gauss-Legendre points. The integral is then an exact weighted sum, and all factors are
-//! in `[0, 1]`, so deep trees lose no precision, as they do with interpolation or with the recurrence of the original algorithm.
+//! The polynomials are held as their values at Gauss-Legendre points. The integral is then an exact weighted
+//! sum, and all factors are in `[0, 1]`, so deep trees lose no precision, as they do with interpolation or
+//! with the recurrence of the original algorithm.
 
 use std::{array::from_fn, iter::successors, mem};
 
@@ -22,7 +24,8 @@ use crate::{
     forest::{Node, Set, Tree},
 };
 
-/// A tree in breadth-first order: the root has the slot 0, and the children of split `k` have `2k + 1` and `2k + 2`.
+/// A tree in breadth-first order: the root has the slot 0, and the children of split `k` have `2k + 1` and
+/// `2k + 2`.
 #[derive(Debug)]
 pub(super) struct ShapTree {
     splits: Vec<Split>,
@@ -63,7 +66,8 @@ struct Placed {
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 pub(super) struct Slot {
-    /// On the way down, the product of the factors and the quadrature weight. On the way up, its sum over the leaves below.
+    /// On the way down, the product of the factors and the quadrature weight. On the way up, its sum over the
+    /// leaves below.
     product: Lanes,
     /// `1 / f`
     inverse: Lanes,
@@ -76,7 +80,8 @@ pub(super) struct Slot {
 impl ShapTree {
     /// Lays out a tree of one target, with its leaves multiplied by `scale`.
     ///
-    /// None if it lacks valid covers, shares children, has over 256 features on a path, or exceeds the budget.
+    /// None if it lacks valid covers, shares children, has over 256 features on a path, or exceeds the
+    /// budget.
     pub(super) fn new(tree: &Tree, scale: f64) -> Option<ShapTree> {
         let edges: usize = tree.sets.iter().map(|set| size_of_val(&set.edges[..])).sum();
         budget::hold(tree.nodes.len() / 2 * size_of::<Split>() + edges).ok()?;

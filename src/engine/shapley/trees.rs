@@ -15,8 +15,9 @@ use crate::{
     simd::vectorized,
 };
 
-/// The trees of one target, prepared for path-dependent TreeSHAP (Lundberg et al., "Consistent individualized feature
-/// attribution for tree ensembles", 2018). A feature that is unknown takes both branches, weighted by their covers.
+/// The trees of one target, prepared for path-dependent TreeSHAP (Lundberg et al., "Consistent individualized
+/// feature attribution for tree ensembles", 2018). A feature that is unknown takes both branches, weighted by
+/// their covers.
 #[derive(Debug)]
 pub struct TreeShap {
     trees: Vec<ShapTree>,
@@ -39,8 +40,8 @@ impl TreeShap {
         Some(targets)
     }
 
-    /// Explains the margin of a row of the model's input: NaN is a missing value, and categories are codes. The result equals
-    /// XGBoost's `pred_contribs` and LightGBM's `pred_contrib`.
+    /// Explains the margin of a row of the model's input: NaN is a missing value, and categories are codes.
+    /// The result equals XGBoost's `pred_contribs` and LightGBM's `pred_contrib`.
     ///
     /// # Panics
     /// If the row is shorter than the model's input.
@@ -57,7 +58,8 @@ impl TreeShap {
     }
 }
 
-/// The margin of each element of the output, if the graph is that of a [boosted model](crate::boosted) with covers.
+/// The margin of each element of the output, if the graph is that of a [boosted model](crate::boosted) with
+/// covers.
 pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Margin>> {
     let mut ensemble = None;
     let mut scale = 1.0;

@@ -60,7 +60,8 @@ pub(super) struct Objective {
     pub(super) name: String,
 }
 
-/// `gbtree` has a model; `dart` has a `gbtree` and a weight for each of its trees; `gblinear` has another model.
+/// `gbtree` has a model; `dart` has a `gbtree` and a weight for each of its trees; `gblinear` has another
+/// model.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Booster {

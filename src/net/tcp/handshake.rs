@@ -1,5 +1,5 @@
-//! Opens TCP connections. After the TLS handshake, the dialler sends its node id (8 bytes) and the index of a slot (1 byte). The
-//! other end confirms with one byte.
+//! Opens TCP connections. After the TLS handshake, the dialler sends its node id (8 bytes) and the index of a
+//! slot (1 byte). The other end confirms with one byte.
 
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ use crate::{
 };
 use embergrid_types::NodeId;
 
-/// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and delay no node.
+/// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and delay
+/// no node.
 const MAX_HANDSHAKES: usize = 64;
 const BACKLOG: u32 = 1_024;
 /// The delay before the listener tries again after an error.
@@ -29,7 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 32 << 10;
 /// The silence after which a keep-alive packet is sent, so that firewalls remember the connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// The time after which unacknowledged bytes end a connection. TCP's backoff would keep it stalled long after an outage.
+/// The time after which unacknowledged bytes end a connection. TCP's backoff would keep it stalled long after
+/// an outage.
 #[cfg(target_os = "linux")]
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 

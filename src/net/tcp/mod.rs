@@ -1,10 +1,12 @@
 //! TLS over TCP, at the number of the peer port: a cheaper way for one-way messages of the data lane.
 //!
-//! The sending thread encrypts a message and writes it to the socket. QUIC would wake a task at each end, and process
-//! acknowledgements in user space. But TCP retransmits a lone packet only after 200 ms, so nothing that detects failures may depend on it.
+//! The sending thread encrypts a message and writes it to the socket. QUIC would wake a task at each end, and
+//! process acknowledgements in user space. But TCP retransmits a lone packet only after 200 ms, so nothing
+//! that detects failures may depend on it.
 //!
-//! The TCP connections belong to the lane's QUIC connection, and end with it. The same node dials them, at the same address. Both
-//! ends must show the certificates of that connection, which are new in each process, so no hellos are needed.
+//! The TCP connections belong to the lane's QUIC connection, and end with it. The same node dials them, at
+//! the same address. Both ends must show the certificates of that connection, which are new in each process,
+//! so no hellos are needed.
 
 mod handshake;
 mod slot;

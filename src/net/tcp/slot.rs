@@ -21,11 +21,12 @@ use crate::{
 };
 use embergrid_types::Backoff;
 
-/// The longest delay before a slot is dialled again. Only a connection that has lasted as long resets the backoff: a path that
-/// drops large packets would otherwise stall writes again and again.
+/// The longest delay before a slot is dialled again. Only a connection that has lasted as long resets the
+/// backoff: a path that drops large packets would otherwise stall writes again and again.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(30);
 const REDIAL: Backoff = Backoff::new(Duration::from_millis(250), MAX_REDIAL_DELAY);
-/// The time for which attempts fail before that is logged. By then, the QUIC connection to a dead node has ended.
+/// The time for which attempts fail before that is logged. By then, the QUIC connection to a dead node has
+/// ended.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// The place of one TCP connection.
@@ -58,7 +59,8 @@ impl Slot {
         self.has_offer.notify_one();
     }
 
-    /// Keeps the slot connected to the peer of a QUIC connection, until the task is aborted or the peer violates the protocol.
+    /// Keeps the slot connected to the peer of a QUIC connection, until the task is aborted or the peer
+    /// violates the protocol.
     pub(crate) async fn maintain(
         self: Arc<Self>,
         quic: Connection,
@@ -122,7 +124,8 @@ impl Slot {
         }
     }
 
-    /// Sends and receives until the connection is lost, and returns the cause. Fails if the peer violates the protocol.
+    /// Sends and receives until the connection is lost, and returns the cause. Fails if the peer violates the
+    /// protocol.
     async fn serve(&self, stream: Stream, receiver: &Receiver) -> Result<String, Refusal> {
         let (reader, writer) = split(stream);
         let metrics = &receiver.shared.tcp;

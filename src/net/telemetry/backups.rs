@@ -1,4 +1,5 @@
-//! Metrics of scheduled backups. Every node reads them from its catalog, so they outlast the node that takes the backups.
+//! Metrics of scheduled backups. Every node reads them from its catalog, so they outlast the node that takes
+//! the backups.
 
 use std::fmt;
 

@@ -16,7 +16,8 @@ use embergrid_types::NodeId;
 pub struct ClusterState<'a> {
     /// The number of partitions in each health state, by its name.
     pub partitions: Vec<(&'static str, usize)>,
-    /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are left out.
+    /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are
+    /// left out.
     pub nodes: Vec<(NodeId, &'a str, bool)>,
     /// The number of network links between live nodes that are down or unstable.
     pub bad_links: usize,

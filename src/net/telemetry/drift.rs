@@ -1,4 +1,5 @@
-//! Metrics of drift. They name features, score columns, outcomes and labels, never rules or the values of columns.
+//! Metrics of drift. They name features, score columns, outcomes and labels, never rules or the values of
+//! columns.
 
 use std::fmt;
 

@@ -122,8 +122,8 @@ impl EnrichmentMetrics {
         self.ignored_reports.with(&[map])
     }
 
-    /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters start at 0, because
-    /// Prometheus does not see the increase with which a series first appears.
+    /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters
+    /// start at 0, because Prometheus does not see the increase with which a series first appears.
     pub fn observe_maps(&self, maps: &[EnrichedMap<'_>]) {
         let mut sections = vec![];
         let mut delivering = vec![];
@@ -145,7 +145,8 @@ impl EnrichmentMetrics {
         self.ignored_reports.set_series(&labelled);
     }
 
-    /// Sets the number of undelivered events, and the age of the oldest in microseconds; call it before rendering.
+    /// Sets the number of undelivered events, and the age of the oldest in microseconds; call it before
+    /// rendering.
     pub fn observe_backlog(&self, events: u64, age_us: u64) {
         self.undelivered.with(&[]).set(events);
         self.oldest_undelivered.with(&[]).set(age_us / 1_000_000);

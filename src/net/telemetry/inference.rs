@@ -61,7 +61,8 @@ impl ModelMetrics {
         }
     }
 
-    /// Counts one execution over `rows` rows that had waited `queue_us` (the longest of them) and took `infer_us`.
+    /// Counts one execution over `rows` rows that had waited `queue_us` (the longest of them) and took
+    /// `infer_us`.
     pub fn executed(&self, rows: u64, queue_us: u64, infer_us: u64) {
         self.request_success.add(rows);
         self.inference_count.add(rows);

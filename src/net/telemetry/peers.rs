@@ -30,8 +30,8 @@ pub struct LaneMetrics {
     pub messages_received: Arc<Counter>,
     /// Their bytes.
     pub bytes_received: Arc<Counter>,
-    /// One-way messages that were dropped: the send buffer was full, there was no connection, or they were too
-    /// long.
+    /// One-way messages that were dropped: the send buffer was full, there was no connection, or they were
+    /// too long.
     pub dropped: Arc<Counter>,
     /// Connections on which this node sends.
     pub connections: Arc<Gauge>,

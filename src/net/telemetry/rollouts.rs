@@ -1,4 +1,5 @@
-//! Metrics of guarded rollouts. Every node reads them from its catalog, so they survive a change of the control leader.
+//! Metrics of guarded rollouts. Every node reads them from its catalog, so they survive a change of the
+//! control leader.
 
 use std::fmt;
 

@@ -75,8 +75,8 @@ impl Traffic {
         }
     }
 
-    /// A quantile of the duration of writes, in microseconds; none without writes. It interpolates within a bucket, as Prometheus's
-    /// `histogram_quantile` does, and is at most the highest bound, 10 s.
+    /// A quantile of the duration of writes, in microseconds; none without writes. It interpolates within a
+    /// bucket, as Prometheus's `histogram_quantile` does, and is at most the highest bound, 10 s.
     pub fn write_quantile_us(&self, quantile: f64) -> Option<f64> {
         let total = self.write_durations.iter().sum::<u64>();
         let mut rank = (total > 0).then_some(quantile * total as f64)?;

@@ -4,8 +4,8 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// The size of a map's rows and window states in some partitions, excluding the overhead of hash tables and the
-/// allocator.
+/// The size of a map's rows and window states in some partitions, excluding the overhead of hash tables and
+/// the allocator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapUsage {
     /// The bytes of its rows.

@@ -1,4 +1,5 @@
-//! Metrics of `job verify`. Every node reads them from its catalog, so they outlast the nodes that have run the job.
+//! Metrics of `job verify`. Every node reads them from its catalog, so they outlast the nodes that have run
+//! the job.
 
 use std::fmt;
 
@@ -15,7 +16,8 @@ pub struct VerificationState {
     pub shares: Vec<DifferingShare>,
     /// The share of a feature's values that may differ without an alert.
     pub max_share: f64,
-    /// The seconds since its last complete verification began; without one, since the oldest that the catalog remembers.
+    /// The seconds since its last complete verification began; without one, since the oldest that the catalog
+    /// remembers.
     pub age_s: f64,
     /// The interval of its schedule in seconds; 0 without one.
     pub interval_s: f64,

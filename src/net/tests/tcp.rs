@@ -52,7 +52,8 @@ fn lengths(node: &Node) -> UnboundedReceiver<usize> {
     lengths
 }
 
-/// Connects with the certificate of `from`, and claims a slot of node 1. Returns the stream if it is confirmed.
+/// Connects with the certificate of `from`, and claims a slot of node 1. Returns the stream if it is
+/// confirmed.
 async fn claim(from: &Node, to: &Node, slot: u8) -> Option<TlsStream<TcpStream>> {
     let socket = TcpStream::connect(to.net.listening_at()).await.unwrap();
     let mut stream =

@@ -65,8 +65,8 @@ impl Holds {
         ids.into_iter().filter_map(|id| self.remove(id)).collect()
     }
 
-    /// If answers exceed their capacity by half, evicts the oldest ones of the largest tenant until they fit. The longest answer
-    /// does not count, so that one of any size can be sent.
+    /// If answers exceed their capacity by half, evicts the oldest ones of the largest tenant until they fit.
+    /// The longest answer does not count, so that one of any size can be sent.
     pub(super) fn shed(&mut self, capacity: usize) -> Vec<Disconnect> {
         let threshold = capacity + capacity / 2;
         if self.unsent <= threshold {

@@ -58,9 +58,11 @@ impl Ledger {
         BytesByOwner(Owner::ALL.map(|owner| self.held(owner) as u64))
     }
 
-    /// The bytes that the owner may hold now. It leaves as much free as it takes, which keeps memory for rows.
+    /// The bytes that the owner may hold now. It leaves as much free as it takes, which keeps memory for
+    /// rows.
     pub(super) fn capacity(&self, owner: Owner) -> usize {
-        // Caches evict for each key that is added. They are too slow for the other owners, which allocate in bursts.
+        // Caches evict for each key that is added. They are too slow for the other owners, which allocate in
+        // bursts.
         self.capacity_without(owner, if owner == Owner::IdempotencyKeys { self.evictable } else { 0 })
     }
 
@@ -110,7 +112,8 @@ impl Ledger {
         own <= share.per_tenant && (total <= self.capacity(owner) || tenants.iter().any(fits_beside))
     }
 
-    /// Records the refusal of a reservation that would have had `bytes` in all. The error is `invalid` if no retry can succeed.
+    /// Records the refusal of a reservation that would have had `bytes` in all. The error is `invalid` if no
+    /// retry can succeed.
     #[cold]
     pub(super) fn refuse(&mut self, owner: Owner, bytes: usize) -> Error {
         let name = owner.name();

@@ -1,9 +1,9 @@
 //! The memory budget of a node, by owner and tenant. Nothing is allocated here, and nothing waits.
 //!
-//! Code that allocates for a client first grows a [`Reservation`], which fails if the [`Owner`] has used up its share
-//! (`shares.rs`). Rows, queued events, definitions and loaded models count themselves, and [report](Budget::report) their size.
-//! An encoded answer cannot be refused, because its write has taken effect: if those exceed their share, the clients that do
-//! not read them are disconnected (`holds.rs`).
+//! Code that allocates for a client first grows a [`Reservation`], which fails if the [`Owner`] has used up
+//! its share (`shares.rs`). Rows, queued events, definitions and loaded models count themselves, and
+//! [report](Budget::report) their size. An encoded answer cannot be refused, because its write has taken
+//! effect: if those exceed their share, the clients that do not read them are disconnected (`holds.rs`).
 
 mod holds;
 mod ledger;
@@ -33,7 +33,8 @@ use embergrid_core::{
     partition::{KeyLimit, LookupMemory, MemoryPermit},
 };
 
-/// The bytes of each request and answer that do not count. Rows of the usual size always pass, and take no lock.
+/// The bytes of each request and answer that do not count. Rows of the usual size always pass, and take no
+/// lock.
 pub const FREE_BYTES: usize = 16 << 10;
 
 /// The unit of fairness within an owner's share: a user, or a pool of instances.
@@ -92,14 +93,15 @@ impl Budget {
         reservation.take(bytes).map(|()| reservation)
     }
 
-    /// Fails if a reservation of `bytes` would. It is for memory that is counted elsewhere once it is allocated.
+    /// Fails if a reservation of `bytes` would. It is for memory that is counted elsewhere once it is
+    /// allocated.
     pub fn check(&self, owner: Owner, tenant: Tenant, bytes: usize) -> Result<()> {
         let ledger = &mut self.0.state.lock().ledger;
         if ledger.admits(owner, tenant, bytes) { Ok(()) } else { Err(ledger.refuse(owner, bytes)) }
     }
 
-    /// Reserves memory for something that the cluster has accepted before. Only the ceiling of the share bounds it, so that it
-    /// succeeds on a node that has filled up since.
+    /// Reserves memory for something that the cluster has accepted before. Only the ceiling of the share
+    /// bounds it, so that it succeeds on a node that has filled up since.
     pub fn reserve_accepted(&self, owner: Owner, tenant: Tenant, bytes: usize) -> Result<Reservation> {
         let mut reservation = self.reservation(owner, tenant);
         reservation.set(bytes);
@@ -110,7 +112,8 @@ impl Budget {
         Err(self.0.state.lock().ledger.refuse(owner, bytes))
     }
 
-    /// Counts an encoded answer until it is sent. If it does not fit, clients are disconnected to free memory, maybe its own.
+    /// Counts an encoded answer until it is sent. If it does not fit, clients are disconnected to free
+    /// memory, maybe its own.
     pub fn hold_answer(&self, tenant: Tenant, bytes: usize, disconnect: Disconnect) -> Reservation {
         let mut reservation = self.reservation(Owner::Answers, tenant);
         reservation.set(bytes);
@@ -123,7 +126,8 @@ impl Budget {
         reservation
     }
 
-    /// Whether disconnected clients still hold memory, because the tasks of their connections have not run yet.
+    /// Whether disconnected clients still hold memory, because the tasks of their connections have not run
+    /// yet.
     #[inline]
     pub fn is_evicting(&self) -> bool {
         self.0.evicted.load(Relaxed) > 0
@@ -159,7 +163,8 @@ impl Budget {
         self.0.state.lock().ledger.evictable = bytes;
     }
 
-    /// Takes the measured memory of the process, of which [`Owner::Other`] gets what no owner explains. Returns all owners.
+    /// Takes the measured memory of the process, of which [`Owner::Other`] gets what no owner explains.
+    /// Returns all owners.
     pub(crate) fn reconcile(&self, used: usize) -> BytesByOwner {
         let ledger = &mut self.0.state.lock().ledger;
         ledger.set(Owner::Other, used.saturating_sub(ledger.held_by_others(Owner::Other)));

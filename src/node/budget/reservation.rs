@@ -66,7 +66,8 @@ impl Reservation {
     /// Takes `bytes` more. A failure takes nothing.
     ///
     /// # Errors
-    /// `invalid` if this reservation alone exceeds the owner's share, and `overloaded` if others hold the memory.
+    /// `invalid` if this reservation alone exceeds the owner's share, and `overloaded` if others hold the
+    /// memory.
     #[inline]
     pub fn take(&self, bytes: usize) -> Result<()> {
         self.grow_to(self.used.load(Relaxed).saturating_add(bytes))

@@ -6,7 +6,8 @@ const MIB: usize = 1 << 20;
 /// The smallest share. It holds the copies of a row of the largest size.
 const MIN_BYTES: usize = 8 * MIB;
 
-/// The bounds of one owner, in bytes. Between them, it may take half of the memory that the other owners leave free.
+/// The bounds of one owner, in bytes. Between them, it may take half of the memory that the other owners
+/// leave free.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     /// The owner gets this much even on a full node, which must go on with reads and removals.

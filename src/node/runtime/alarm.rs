@@ -6,7 +6,8 @@ use tokio::sync::Notify;
 
 use super::clock::Clock;
 
-/// The longest sleep, in microseconds. tokio's timers do not count the time for which the machine is suspended.
+/// The longest sleep, in microseconds. tokio's timers do not count the time for which the machine is
+/// suspended.
 const MAX_SLEEP_US: u64 = 500_000;
 
 /// Expires at the earliest of the deadlines that were set since it last expired. One task waits for it.
@@ -29,8 +30,8 @@ impl Alarm {
         }
     }
 
-    /// Waits for the earliest deadline, but at least until `from_us`, and at most [`MAX_SLEEP_US`] beyond that. Then it clears
-    /// all deadlines, so the caller has to set the later ones again.
+    /// Waits for the earliest deadline, but at least until `from_us`, and at most [`MAX_SLEEP_US`] beyond
+    /// that. Then it clears all deadlines, so the caller has to set the later ones again.
     pub(super) async fn expired(&self, clock: Clock, from_us: u64) {
         loop {
             tokio::select! {

@@ -27,7 +27,8 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Records of one table: the rows or the marks of a map, the window states of a map or a section, or watermarks.
+/// Records of one table: the rows or the marks of a map, the window states of a map or a section, or
+/// watermarks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
     /// The map, or the hidden table.
@@ -51,7 +52,8 @@ pub struct BackupPage {
     pub is_first: bool,
     /// The last entry in the snapshot.
     pub seq: Seq,
-    /// For each map with rolling features, the number of series that await no backfill. Only the first page has them.
+    /// For each map with rolling features, the number of series that await no backfill. Only the first page
+    /// has them.
     pub ready_series: BTreeMap<MapId, usize>,
     /// The rows and the cursor of the next page; `None` at the end.
     pub next: Option<(Block, BackupCursor)>,
@@ -148,8 +150,8 @@ impl Grid {
         self.inner.control.blobs().put(bytes).await.map(drop)
     }
 
-    /// A dry run of the commands that restore a backup's metadata. Checks that the cluster can take it, the bindings compile, and
-    /// the new models load, except those that the backup has skipped.
+    /// A dry run of the commands that restore a backup's metadata. Checks that the cluster can take it, the
+    /// bindings compile, and the new models load, except those that the backup has skipped.
     pub async fn try_restore(&self, commands: &[Command], skipped: &[String]) -> Result<()> {
         let before = self.catalog();
         let mut catalog = Catalog::clone(&self.catalog());

@@ -24,8 +24,8 @@ impl Call for Store {
 }
 
 impl Grid {
-    /// Stores a blob on every node that is up, so that the catalog never names one that dies with this node. One that the catalog
-    /// does not come to name is deleted at the next start.
+    /// Stores a blob on every node that is up, so that the catalog never names one that dies with this node.
+    /// One that the catalog does not come to name is deleted at the next start.
     pub(super) async fn store_blob(&self, content: Bytes) -> Result<Blob> {
         let store = Store(Blob {
             bytes: content.len() as u64,

@@ -29,8 +29,8 @@ impl Grid {
 
     /// Calls another node. The call fails as soon as the cluster marks the node as down, because the
     /// connection to a paused or partitioned node times out much later. It is then unknown whether the node
-    /// has executed the call. The same holds if the node is drained meanwhile because of its bad link to this one. Later calls
-    /// are relayed.
+    /// has executed the call. The same holds if the node is drained meanwhile because of its bad link to this
+    /// one. Later calls are relayed.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
         tokio::select! {
@@ -42,7 +42,8 @@ impl Grid {
         }
     }
 
-    /// Calls all members at the same time, and returns the answer of each. `local` is the answer of this node.
+    /// Calls all members at the same time, and returns the answer of each. `local` is the answer of this
+    /// node.
     pub async fn call_members<C: Call>(
         &self,
         call: &C,
@@ -56,8 +57,8 @@ impl Grid {
         me.into_iter().zip([own]).chain(peers.into_iter().zip(answers)).collect()
     }
 
-    /// Collects the parts of a report with [`Grid::call_members`]. Returns them, and a warning for each node that gives none, unless
-    /// it has left the cluster.
+    /// Collects the parts of a report with [`Grid::call_members`]. Returns them, and a warning for each node
+    /// that gives none, unless it has left the cluster.
     pub async fn gather<C: Call>(
         &self,
         call: &C,
@@ -81,7 +82,8 @@ impl Grid {
     }
 }
 
-/// Awaits work that needs another node, or fails with `unavailable` as soon as the cluster marks that node as down.
+/// Awaits work that needs another node, or fails with `unavailable` as soon as the cluster marks that node as
+/// down.
 pub(super) async fn unless_down<T>(
     catalog: watch::Receiver<Arc<Catalog>>,
     node: NodeId,

@@ -19,7 +19,8 @@ impl Clock {
         Clock { origin_us: boottime_us() }
     }
 
-    /// A clock whose durations count from the last beat, so that deadlines at multiples of [`embergrid_net::BEAT`] fall on one.
+    /// A clock whose durations count from the last beat, so that deadlines at multiples of
+    /// [`embergrid_net::BEAT`] fall on one.
     pub(super) fn start_on_beat() -> Self {
         Clock { origin_us: boottime_us().saturating_sub(embergrid_net::since_beat().as_micros() as u64) }
     }
@@ -40,8 +41,9 @@ impl Clock {
         let wall = clock_gettime(ClockId::Realtime);
         let mono_us = self.mono_us();
 
-        // Cluster time follows the difference between the clocks in whole milliseconds. If each clock were rounded on its own,
-        // that difference would flip between two values, and cluster time would step back and forth.
+        // Cluster time follows the difference between the clocks in whole milliseconds. If each clock were
+        // rounded on its own, that difference would flip between two values, and cluster time would step back
+        // and forth.
         let wall_us = wall.tv_sec * 1_000_000 + wall.tv_nsec / 1_000;
         let offset_ms = (wall_us.saturating_sub_unsigned(mono_us) + 500).div_euclid(1_000);
         Now { mono_us, wall: Timestamp(offset_ms.saturating_add_unsigned(mono_us / 1_000)) }

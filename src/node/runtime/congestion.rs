@@ -11,8 +11,9 @@ use embergrid_base::types::SessionId;
 const SOLE_CLIENT_SLACK: u64 = 4;
 /// The time for which a node counts as shared after one client has followed another, in microseconds.
 const SHARED_FOR_US: u64 = 100_000;
-/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score pool has more than so
-/// many microseconds of work queued. Less would let them run dry before a session has submitted more.
+/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score
+/// pool has more than so many microseconds of work queued. Less would let them run dry before a session has
+/// submitted more.
 const CONGESTED_MAILBOX: u64 = 256;
 const CONGESTED_SCORING_US: u64 = 1_000;
 
@@ -55,7 +56,8 @@ impl Congestion {
 }
 
 impl Grid {
-    /// Records the activity of a client. Those without a session cannot be told apart, and always count as several.
+    /// Records the activity of a client. Those without a session cannot be told apart, and always count as
+    /// several.
     pub fn note_client(&self, session: SessionId) {
         self.inner.shared.congestion.note_client(session, self.mono_us());
     }

@@ -17,8 +17,9 @@ use embergrid_core::{partition::Request, worker::Input};
 
 /// Minimum number of writes for one worker that is worth the wake-up of another thread.
 const PARALLEL_SHARE: usize = 64;
-/// On the thread of the peers, writes are deferred while fewer than this wait. They then share a tick and its packets with the
-/// messages that have arrived together with them. A lone write suggests an idle node, and runs at once.
+/// On the thread of the peers, writes are deferred while fewer than this wait. They then share a tick and its
+/// packets with the messages that have arrived together with them. A lone write suggests an idle node, and
+/// runs at once.
 const MAX_DEFERRED: usize = 64;
 
 /// A client connection: operations are submitted in batches, and replies arrive in any order.
@@ -64,8 +65,8 @@ impl Connection {
         }
     }
 
-    /// Like [`submit`](Self::submit), with group commit: the workers run after the other tasks of this thread that are
-    /// ready, so that single writes of many connections are scored and replicated together.
+    /// Like [`submit`](Self::submit), with group commit: the workers run after the other tasks of this thread
+    /// that are ready, so that single writes of many connections are scored and replicated together.
     pub async fn submit_grouped(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         self.sort(requests);
         for (number, messages) in self.sorted.iter_mut().enumerate() {

@@ -41,7 +41,8 @@ pub struct RowsToExplain {
 }
 
 impl Grid {
-    /// Explains a prefix of the rows: as many as fit into one run, and at least one. A row that cannot be explained fails the call.
+    /// Explains a prefix of the rows: as many as fit into one run, and at least one. A row that cannot be
+    /// explained fails the call.
     pub async fn explain(&self, version: Arc<ModelVersion>, request: RowsToExplain) -> Result<Explanation> {
         let RowsToExplain { output, schema, rows, first_row } = request;
         let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
@@ -68,11 +69,12 @@ impl Grid {
         self.inner.inference.run(&self.inner.shared.runtime, bytes, run).await
     }
 
-    /// Explains the score in a column of a stored row, by default its only one, with the revision that computed it.
+    /// Explains the score in a column of a stored row, by default its only one, with the revision that
+    /// computed it.
     ///
     /// # Errors
-    /// `not_found` if the row lacks the score, or if that revision or its model version is gone. `conflict` if the row's inputs have
-    /// changed since it was scored.
+    /// `not_found` if the row lacks the score, or if that revision or its model version is gone. `conflict`
+    /// if the row's inputs have changed since it was scored.
     pub async fn explain_record(
         &self,
         map: Arc<MapView>,
@@ -143,8 +145,8 @@ fn changed_inputs(detail: &str) -> Error {
     )
 }
 
-/// The difference between a stored score and its recomputation that rounding explains. Unlike a small probability, a prediction
-/// near zero may be the sum of large terms.
+/// The difference between a stored score and its recomputation that rounding explains. Unlike a small
+/// probability, a prediction near zero may be the sum of large terms.
 fn tolerance(role: OutputRole, stored: f64) -> f64 {
     1e-3 * stored.abs().max(if role == OutputRole::Probabilities { 0.01 } else { 1.0 })
 }

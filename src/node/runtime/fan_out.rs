@@ -67,8 +67,8 @@ impl FanOut {
         self.failing.remove(&partition);
     }
 
-    /// Resets all retry budgets, for a request that has made progress and reads its partitions one after another: the time that
-    /// one has waited for its turn says nothing about its primary.
+    /// Resets all retry budgets, for a request that has made progress and reads its partitions one after
+    /// another: the time that one has waited for its turn says nothing about its primary.
     pub fn reset_retries(&mut self) {
         self.failing.clear();
     }

@@ -81,8 +81,8 @@ impl Grid {
         self.inner.view.borrow().clone()
     }
 
-    /// The newest view that a partition of this node may have; during a cut-over it is ahead of [`view`](Self::view). It reads
-    /// all of their rows, but must not validate requests.
+    /// The newest view that a partition of this node may have; during a cut-over it is ahead of
+    /// [`view`](Self::view). It reads all of their rows, but must not validate requests.
     pub fn newest_view(&self) -> impl std::ops::Deref<Target = Arc<View>> + use<> {
         self.inner.shared.newest_view.load()
     }
@@ -201,8 +201,8 @@ impl Grid {
         self.primary_of(partition) == Some(self.me())
     }
 
-    /// Whether this node has the lease for the partitions that it leads, if it leads any. Without the lease, its catalog may
-    /// be outdated, and another node may have taken over its work.
+    /// Whether this node has the lease for the partitions that it leads, if it leads any. Without the lease,
+    /// its catalog may be outdated, and another node may have taken over its work.
     pub fn holds_lease(&self) -> bool {
         let mut led = self.led().peekable();
         led.peek().is_none() || led.any(|partition| self.inner.shared.serves(partition))
@@ -233,7 +233,8 @@ impl Grid {
         self.inner.shared.status.len()
     }
 
-    /// The number of threads for connections, and for the scans of a query: the configured number of workers, or else of cores.
+    /// The number of threads for connections, and for the scans of a query: the configured number of workers,
+    /// or else of cores.
     pub fn parallelism(&self) -> usize {
         self.inner.parallelism
     }
@@ -265,7 +266,8 @@ impl Grid {
         self.ask_workers(Message::Accounts).await
     }
 
-    /// The newest writes to a map from the time `since` on, in the partitions that this node leads. Their number is bounded.
+    /// The newest writes to a map from the time `since` on, in the partitions that this node leads. Their
+    /// number is bounded.
     pub async fn recent_writes(&self, map: MapId, since: Timestamp) -> Vec<RecentWrites> {
         self.ask_workers(|answer| Message::RecentWrites(map, since, answer)).await
     }

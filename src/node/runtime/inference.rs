@@ -1,7 +1,7 @@
 //! Inference on request: a deployed model runs for a caller, and its scores are not stored.
 //!
-//! Requests run on blocking threads, as many at a time as the score pool has. They stay off that pool: a run cannot be
-//! preempted, and a long one there would make scored writes miss their deadlines.
+//! Requests run on blocking threads, as many at a time as the score pool has. They stay off that pool: a run
+//! cannot be preempted, and a long one there would make scored writes miss their deadlines.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ const REQUEST_BYTES: usize = QUEUE_BYTES / 1024;
 const TENSORS: RunLimit = RunLimit { elements: 1 << 23, expected_us: 30_000_000 };
 /// The limit for one part of a request with rows. Other requests run between its parts.
 const ROWS: RunLimit = RunLimit { elements: 1 << 18, expected_us: 250_000 };
-/// The limit for one part of a request with tensors. Splitting copies them, so it is done only for slow models.
+/// The limit for one part of a request with tensors. Splitting copies them, so it is done only for slow
+/// models.
 const TENSOR_PART: RunLimit = RunLimit { expected_us: ROWS.expected_us, ..TENSORS };
 
 /// The maximum size of one run.
@@ -101,10 +102,12 @@ impl Grid {
         Ok(TENSORS.rows(version, &*self.loaded_model(version)?))
     }
 
-    /// Runs a version on tensors, one for each of its inputs and in their order; the first dimension counts the rows. They
-    /// reach the model as they are: categories are codes. Returns all outputs, in the model's order.
+    /// Runs a version on tensors, one for each of its inputs and in their order; the first dimension counts
+    /// the rows. They reach the model as they are: categories are codes. Returns all outputs, in the model's
+    /// order.
     ///
-    /// Errors: invalid for tensors that do not fit the model, or too many rows; overloaded while the queue is full.
+    /// Errors: invalid for tensors that do not fit the model, or too many rows; overloaded while the queue is
+    /// full.
     pub async fn infer(&self, version: &ModelVersion, inputs: Vec<Tensor>) -> Result<Vec<Tensor>> {
         let loaded = self.loaded_model(version)?;
         let rows = row_count(&inputs);
@@ -125,7 +128,8 @@ impl Grid {
         self.infer_once(version, loaded, inputs, bytes).await
     }
 
-    /// Returns `None` if the outputs cannot be joined, because their shapes depend on the data, or exceed those of the version.
+    /// Returns `None` if the outputs cannot be joined, because their shapes depend on the data, or exceed
+    /// those of the version.
     async fn infer_parts(
         &self,
         version: &ModelVersion,
@@ -195,13 +199,15 @@ impl Grid {
         self.run_measured(version, count, bytes, run).await
     }
 
-    /// The number of rows for which a version takes about `time_us`, within the limits of one run; at least one.
+    /// The number of rows for which a version takes about `time_us`, within the limits of one run; at least
+    /// one.
     pub fn rows_per_run(&self, version: &ModelVersion, time_us: u64) -> usize {
         self.loaded_model(version)
             .map_or(1, |loaded| ROWS.rows(version, &loaded).min(loaded.rows_within(time_us)))
     }
 
-    /// Scores rows for a query, in one run. Returns a result for each, and the time of the run in microseconds.
+    /// Scores rows for a query, in one run. Returns a result for each, and the time of the run in
+    /// microseconds.
     ///
     /// Errors: unavailable while the model is being loaded; overloaded while the queue is full.
     pub async fn predict_stored(

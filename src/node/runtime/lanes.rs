@@ -12,8 +12,8 @@ use super::{
 };
 use embergrid_base::types::Result;
 
-/// A set of single-threaded runtimes. If one thread carries all peer traffic, it is the first of them: a replicated write then
-/// wakes no other. Dropping the set stops the other threads and cancels their tasks.
+/// A set of single-threaded runtimes. If one thread carries all peer traffic, it is the first of them: a
+/// replicated write then wakes no other. Dropping the set stops the other threads and cancels their tasks.
 #[derive(Debug)]
 pub struct Lanes {
     peer_thread: Option<Handle>,

@@ -27,7 +27,8 @@ pub(super) struct Meters {
 #[derive(Debug)]
 struct DecisionCounters {
     revision: u32,
-    /// One for each of its possible decisions. All are created together, so that Prometheus sees a rare one rise from 0.
+    /// One for each of its possible decisions. All are created together, so that Prometheus sees a rare one
+    /// rise from 0.
     counters: Vec<Arc<Counter>>,
 }
 

@@ -25,8 +25,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_s
 const REDEPLOY: &str =
     "deploy the same file again, or start a node that has it: `embergrid cluster status` names the version";
 
-/// Loads the models of the catalog that were not tried yet: from the node's blobs, or from whichever node has their bytes. One
-/// that fails is unavailable, and left to [`repair`]: the node goes on with everything else.
+/// Loads the models of the catalog that were not tried yet: from the node's blobs, or from whichever node has
+/// their bytes. One that fails is unavailable, and left to [`repair`]: the node goes on with everything else.
 pub(super) async fn load_missing(
     models: &Models,
     control: &Control,
@@ -57,7 +57,8 @@ fn unavailable(cause: Error) -> Error {
     Error { class: Class::Unavailable, ..cause.within("the model cannot be loaded") }
 }
 
-/// Retries the models, the reference data and the processors that are unavailable: a node that has their bytes may have come back.
+/// Retries the models, the reference data and the processors that are unavailable: a node that has their
+/// bytes may have come back.
 pub(super) async fn repair(grid: Grid) {
     let Inner { shared, control, options, .. } = &*grid.inner;
     let mut backoff = RETRY;
@@ -89,8 +90,8 @@ impl Grid {
         self.catalog().model_versions().filter(has_failed).cloned().collect()
     }
 
-    /// Fails if a model that the records of a source wait for is not loaded here. Unlike a client, a source can wait, so its
-    /// backlog is not stored unscored.
+    /// Fails if a model that the records of a source wait for is not loaded here. Unlike a client, a source
+    /// can wait, so its backlog is not stored unscored.
     pub(super) fn require_models_for(&self, batch: &SourceBatch) -> Result<()> {
         let view = self.view();
         let map = batch.splits(&view).next().and_then(|split| view.maps.get(&split?.map));
@@ -99,7 +100,8 @@ impl Grid {
         awaited.try_for_each(|binding| self.inner.shared.models.require(&binding.model.load_key).map(drop))
     }
 
-    /// The most writes to a map that can begin together, and still be scored in half the deadline of each binding. At least one.
+    /// The most writes to a map that can begin together, and still be scored in half the deadline of each
+    /// binding. At least one.
     pub fn writes_within_deadline(&self, map: &MapView) -> usize {
         let awaited = || map.bindings.iter().filter(|binding| binding.mode == Mode::Sync);
         let rows = awaited().filter_map(|binding| {

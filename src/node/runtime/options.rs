@@ -137,8 +137,8 @@ impl Options {
         if self.data_dir.is_some() { self.durability } else { Durability::Off }
     }
 
-    /// The number of workers on a machine with so many cores. On two, one thread runs all replication, and a second worker would
-    /// only halve its batches.
+    /// The number of workers on a machine with so many cores. On two, one thread runs all replication, and a
+    /// second worker would only halve its batches.
     pub(super) fn workers(&self, cores: usize) -> usize {
         self.workers.unwrap_or(if cores <= 2 && !self.seeds.is_empty() { 1 } else { cores })
     }

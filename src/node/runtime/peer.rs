@@ -20,7 +20,8 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     }
 }
 
-/// Routes a message to its workers. The partitions check the sending replica themselves, by its unique join id.
+/// Routes a message to its workers. The partitions check the sending replica themselves, by its unique join
+/// id.
 pub(super) fn deliver(shared: &Shared, from: NodeId, message: PeerMessage) {
     message
         .route(shared.status.len(), |worker, part| shared.defer_to(worker, Input::Peer(from, part).into()));

@@ -1,4 +1,5 @@
-//! Thread pools. The score pool runs jobs, and batches too expensive to run inline; another runs long calls of processors.
+//! Thread pools. The score pool runs jobs, and batches too expensive to run inline; another runs long calls
+//! of processors.
 
 use std::{
     collections::VecDeque,
@@ -12,7 +13,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 /// Something to run on the pool.
 type Task = Box<dyn FnOnce() + Send>;
 
-/// A thread pool with two FIFO queues: tasks that a client waits for run before background tasks. The callers bound both queues.
+/// A thread pool with two FIFO queues: tasks that a client waits for run before background tasks. The callers
+/// bound both queues.
 ///
 /// A running task cannot be preempted, so the pool has one spare thread, which background tasks leave free.
 #[derive(Debug)]

@@ -79,7 +79,8 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// Starts the grace period of each purge. The periods overlap, and purges in quick succession share one, and so their snapshots.
+/// Starts the grace period of each purge. The periods overlap, and purges in quick succession share one, and
+/// so their snapshots.
 ///
 /// Every node runs these timers, so a failover does not restart them. The first proposal takes effect.
 pub(super) async fn enforce(grid: Grid) {
@@ -106,7 +107,8 @@ async fn enforce_after_grace(grid: Grid, purge: CatalogVersion) {
 }
 
 impl Grid {
-    /// The members that may still have data from before a purge, in memory or on disk. The purge is complete if there are none.
+    /// The members that may still have data from before a purge, in memory or on disk. The purge is complete
+    /// if there are none.
     pub async fn purge_holdups(&self, purge: CatalogVersion) -> Vec<PurgeHoldup> {
         let answers = self.call_members(&CheckPurge(purge), 2 * DISK_TIMEOUT, self.check_purge(purge)).await;
         let holdups = answers.into_iter().filter_map(|(node, answer)| {

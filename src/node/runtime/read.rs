@@ -48,7 +48,8 @@ impl Grid {
         shared.read(partition, |reader| reader.read_table(map, read, || shared.clock.mono_us()))
     }
 
-    /// Like [`read_table`](Self::read_table), for rows that a client will see: it fails while the map has overdue rows there.
+    /// Like [`read_table`](Self::read_table), for rows that a client will see: it fails while the map has
+    /// overdue rows there.
     pub fn query_table<T>(
         &self,
         map: MapId,
@@ -73,7 +74,8 @@ impl Grid {
         })
     }
 
-    /// Checks that a partition serves, and that a client would see no overdue row of the map there (protocol rule 108).
+    /// Checks that a partition serves, and that a client would see no overdue row of the map there (protocol
+    /// rule 108).
     fn check_before_scan(&self, reader: &Reader, map: MapId) -> std::result::Result<(), NotServing> {
         reader.check(self.inner.shared.clock.mono_us())?;
         reader.check_not_overdue(map)

@@ -25,7 +25,8 @@ use embergrid_core::{
 
 /// The thread's share of one core.
 const CPU_PERCENT: u32 = 25;
-/// The most requests that wait. A partition makes one at a time for each map, and repeats it if it is refused.
+/// The most requests that wait. A partition makes one at a time for each map, and repeats it if it is
+/// refused.
 const MAX_QUEUED: usize = 4_096;
 
 /// The thread, and the revisions that it explains with.
@@ -42,7 +43,8 @@ impl Reasons {
         })
     }
 
-    /// Switches to a catalog. Call this before the partitions cut over, so that it has every revision that they can name.
+    /// Switches to a catalog. Call this before the partitions cut over, so that it has every revision that
+    /// they can name.
     pub(super) fn follow(&self, catalog: &Catalog) {
         self.revisions.store(Arc::new(Revisions { catalog: catalog.clone(), compiled: Mutex::default() }));
     }
@@ -76,7 +78,8 @@ pub(super) fn request(shared: &Arc<Shared>, partition: PartitionId, task: Reason
     }
 }
 
-/// The text to store. A permanent failure is stored too, so that an alert that waits for the column is not lost.
+/// The text to store. A permanent failure is stored too, so that an alert that waits for the column is not
+/// lost.
 fn reasons_json(shared: &Shared, task: &ReasonsTask) -> Result<String> {
     let explain = || shared.reasons.revisions.load_full().find(&shared.models, task)?.explain(task);
     let explained = catch_unwind(AssertUnwindSafe(explain))
@@ -95,7 +98,8 @@ fn reasons_json(shared: &Shared, task: &ReasonsTask) -> Result<String> {
     serde_json::to_string(&stored).map_err(|error| Error::internal(error.to_string()))
 }
 
-/// The revisions of one catalog, compiled on first use: a binding may have hundreds, and few of them owe reasons.
+/// The revisions of one catalog, compiled on first use: a binding may have hundreds, and few of them owe
+/// reasons.
 #[derive(Default)]
 struct Revisions {
     catalog: Catalog,

@@ -25,8 +25,8 @@ impl RetryBudget {
         Duration::from_micros(self.deadline_us.saturating_sub(now_us))
     }
 
-    /// The pause before the next attempt, drawn with `random`. Once there is no time for another, the error of the last attempt
-    /// is final.
+    /// The pause before the next attempt, drawn with `random`. Once there is no time for another, the error
+    /// of the last attempt is final.
     pub fn next_pause(&mut self, error: Error, now_us: u64, random: u64) -> Result<Duration> {
         let pause = self.backoff.next_delay(random);
         if self.left(now_us) <= pause { Err(final_error(error)) } else { Ok(pause) }

@@ -80,9 +80,9 @@ pub struct Node {
     grid: Grid,
 }
 
-// The body of an `async fn`, with everything that it awaits or spawns, is compiled in each crate that polls it, at that crate's
-// optimisation level. The entry points of the node, the server and the SDK box their futures in non-generic functions, so that
-// they are compiled once, in their own crates.
+// The body of an `async fn`, with everything that it awaits or spawns, is compiled in each crate that polls
+// it, at that crate's optimisation level. The entry points of the node, the server and the SDK box their
+// futures in non-generic functions, so that they are compiled once, in their own crates.
 impl Node {
     /// Starts a node. Returns once it is a member of a cluster and serves its partitions.
     pub fn start(options: Options) -> BoxFuture<'static, Result<Node>> {

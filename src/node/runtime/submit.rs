@@ -48,7 +48,8 @@ impl Grid {
         call
     }
 
-    /// Hands batches of a source to partitions that this node leads, in one tick of each worker. Returns the replies in the same order.
+    /// Hands batches of a source to partitions that this node leads, in one tick of each worker. Returns the
+    /// replies in the same order.
     pub async fn ingest(&self, batches: Vec<(PartitionId, SourceBatch)>) -> Vec<Result<BatchReply>> {
         if let Some(Err(error)) = batches.first().map(|(_, batch)| self.require_models_for(batch)) {
             return batches.iter().map(|_| Err(error.clone())).collect();

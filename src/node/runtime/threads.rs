@@ -11,7 +11,8 @@ use tokio::{
 use super::start::cores;
 use embergrid_base::types::{Error, Result};
 
-/// Creates a runtime for one node, with one thread per two cores. A single thread is the one that calls `block_on`.
+/// Creates a runtime for one node, with one thread per two cores. A single thread is the one that calls
+/// `block_on`.
 ///
 /// Peer, consensus and maintenance tasks exchange small messages, so each extra thread mainly adds wake-ups.
 /// On two cores, scored writes with two copies are about an eighth faster with one thread than with two
@@ -20,7 +21,8 @@ pub fn runtime() -> Result<Runtime> {
     with_threads(cores().div_ceil(2))
 }
 
-/// A single thread runs its tasks strictly in the order of their wake-ups, so that the output of several shares a packet.
+/// A single thread runs its tasks strictly in the order of their wake-ups, so that the output of several
+/// shares a packet.
 pub(super) fn with_threads(threads: usize) -> Result<Runtime> {
     let mut builder = if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     builder

@@ -1,7 +1,7 @@
 //! A background thread with CPU bandwidth control: it may use a fixed share of one core.
 //!
-//! A low priority would starve its work under load, and a task on the score pool would delay scored writes, because tasks
-//! cannot be preempted.
+//! A low priority would starve its work under load, and a task on the score pool would delay scored writes,
+//! because tasks cannot be preempted.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -13,14 +13,14 @@ use std::{
 use super::clock::thread_cpu_time;
 use embergrid_base::types::{Error, Result};
 
-/// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no system calls. It is
-/// short because a worker that wakes on the same core may wait for the whole quota.
+/// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no
+/// system calls. It is short because a worker that wakes on the same core may wait for the whole quota.
 const PERIOD: Duration = Duration::from_millis(2);
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// A throttled thread behind a bounded FIFO queue. When this is dropped, the thread finishes the queued tasks and exits, so
-/// tasks should hold the node by a weak reference.
+/// A throttled thread behind a bounded FIFO queue. When this is dropped, the thread finishes the queued tasks
+/// and exits, so tasks should hold the node by a weak reference.
 #[derive(Debug)]
 pub(super) struct Throttled {
     queue: SyncSender<Task>,
@@ -28,7 +28,8 @@ pub(super) struct Throttled {
 }
 
 impl Throttled {
-    /// Starts a thread that uses at most `percent` (1 to 100) of one core, and queues at most `capacity` tasks.
+    /// Starts a thread that uses at most `percent` (1 to 100) of one core, and queues at most `capacity`
+    /// tasks.
     pub(super) fn start(name: &str, percent: u32, capacity: usize) -> Result<Self> {
         let (queue, tasks) = sync_channel(capacity);
         let share = Share { percent };

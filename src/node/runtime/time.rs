@@ -72,8 +72,8 @@ impl Shared {
 }
 
 impl Grid {
-    /// Cluster time, for everything that concerns rows. It is [`Timestamp::UNKNOWN`] until another node's clock
-    /// has confirmed this one's.
+    /// Cluster time, for everything that concerns rows. It is [`Timestamp::UNKNOWN`] until another node's
+    /// clock has confirmed this one's.
     pub fn cluster_time(&self) -> Timestamp {
         self.inner.shared.now().wall
     }

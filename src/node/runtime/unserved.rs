@@ -12,7 +12,8 @@ const GRACE_US: u64 = 1_000_000;
 pub(super) struct UnservedSince(BTreeMap<PartitionId, u64>);
 
 impl UnservedSince {
-    /// Takes the partitions that are not served now, and returns those to report as unavailable. Call it with every heartbeat.
+    /// Takes the partitions that are not served now, and returns those to report as unavailable. Call it with
+    /// every heartbeat.
     pub(super) fn outages(
         &mut self,
         mut unserved: Vec<PartitionId>,

@@ -11,7 +11,8 @@ use crate::budget::Owner;
 use embergrid_core::worker::Input;
 use embergrid_net::on_beat;
 
-/// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together share one.
+/// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together
+/// share one.
 const WAKE_GAP_US: u64 = 5_000;
 /// The interval of the periodic tasks, and so of the heartbeats for subscribers.
 const INTERVAL: Duration = Duration::from_secs(1);

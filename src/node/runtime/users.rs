@@ -48,7 +48,8 @@ impl Grid {
         })
     }
 
-    /// Applies or deletes resources. Like [`propose`](Self::propose), but a change of users alone does not wait for the partitions.
+    /// Applies or deletes resources. Like [`propose`](Self::propose), but a change of users alone does not
+    /// wait for the partitions.
     pub async fn change_resources(&self, command: Command) -> Result<Response> {
         if command.changes_data_resources() {
             self.propose(command).await

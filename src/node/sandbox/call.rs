@@ -73,7 +73,8 @@ impl Call {
         }
     }
 
-    /// Runs for `slice` units of fuel. After [`Step::Yielded`], the instruction or import that did not fit runs in addition.
+    /// Runs for `slice` units of fuel. After [`Step::Yielded`], the instruction or import that did not fit
+    /// runs in addition.
     pub fn run(self, slice: u64) -> Step {
         let Call { mut execution, next } = self;
         if next.fuel() > execution.fuel_left {

@@ -66,7 +66,8 @@ impl Entry {
         msgpack::from_json(&self.task.invocation.argument).map(|argument| self.result = argument)
     }
 
-    /// `names` is an array of the wanted columns, or empty for all. Those that the grid fills have their stored values.
+    /// `names` is an array of the wanted columns, or empty for all. Those that the grid fills have their
+    /// stored values.
     pub(super) fn get_row(&mut self, names: &[u8]) -> Result<()> {
         let Some(schema) = self.task.map.map.schema() else {
             self.result = msgpack::encode(&self.row().map_or(ValueRef::Nil, ValueRef::Binary));

@@ -1,6 +1,7 @@
 //! The functions that a module may import.
 //!
-//! Each takes fuel by the bytes that it handles, before it does. If the slice has too little, the call is suspended first.
+//! Each takes fuel by the bytes that it handles, before it does. If the slice has too little, the call is
+//! suspended first.
 
 use wasmi::{AsContextMut, Caller, Engine, Linker, Memory};
 

@@ -1,8 +1,8 @@
 //! The location of a trap, by instrumentation.
 //!
-//! wasmi keeps no backtrace. So a module gets one more global, into which each function stores its index when it is entered and
-//! after each of its calls. The global comes last, so no index of the module changes. The encoding is that of the WebAssembly core
-//! specification, chapter 5.
+//! wasmi keeps no backtrace. So a module gets one more global, into which each function stores its index when
+//! it is entered and after each of its calls. The global comes last, so no index of the module changes. The
+//! encoding is that of the WebAssembly core specification, chapter 5.
 
 use std::collections::HashMap;
 
@@ -146,7 +146,8 @@ fn push_sized(out: &mut Vec<u8>, content: &[u8]) {
     out.extend(content);
 }
 
-/// LEB128, padded to five bytes as linkers write it. Below 2^31 the signed and the unsigned form are then the same.
+/// LEB128, padded to five bytes as linkers write it. Below 2^31 the signed and the unsigned form are then the
+/// same.
 fn leb128(number: u32) -> [u8; 5] {
     std::array::from_fn(|at| (number >> (7 * at)) as u8 & 0x7F | if at < 4 { 0x80 } else { 0 })
 }

@@ -8,10 +8,12 @@ use embergrid_base::types::{Error, Result};
 
 /// The most elements of an instance's table.
 const MAX_TABLE_ELEMENTS: usize = 16_384;
-/// An estimate of what an instance takes beside its linear memory: functions, table, globals and stack, at their limits.
+/// An estimate of what an instance takes beside its linear memory: functions, table, globals and stack, at
+/// their limits.
 const OVERHEAD_BYTES: usize = 1 << 20;
 
-/// The memory of one instance. Growth beyond a limit is a trap, because most allocators would only abort without a reason.
+/// The memory of one instance. Growth beyond a limit is a trap, because most allocators would only abort
+/// without a reason.
 #[derive(Debug)]
 pub(super) struct Limiter {
     pub(super) held: Reservation,

@@ -1,8 +1,8 @@
 //! The WebAssembly sandbox of entry processors, on the interpreter wasmi.
 //!
-//! A [`Module`] is compiled once. An [`Instance`] of it runs one [`Call`] at a time, in slices of fuel, on whichever thread
-//! continues it. A call changes nothing outside of itself: the partition applies its output. `docs/reference/processors.md` specifies the
-//! interface.
+//! A [`Module`] is compiled once. An [`Instance`] of it runs one [`Call`] at a time, in slices of fuel, on
+//! whichever thread continues it. A call changes nothing outside of itself: the partition applies its output.
+//! `docs/reference/processors.md` specifies the interface.
 
 mod call;
 mod entry;

@@ -43,7 +43,8 @@ impl Module {
     /// Compiles all functions, so that no call pays for that. `reserve` gets the size of the result first.
     ///
     /// # Errors
-    /// `invalid` if the bytes are no valid module, or it lacks an export, or imports from elsewhere; or that of `reserve`.
+    /// `invalid` if the bytes are no valid module, or it lacks an export, or imports from elsewhere; or that
+    /// of `reserve`.
     pub fn compile(bytes: &[u8], reserve: impl FnOnce(usize) -> Result<Reservation>) -> Result<Module> {
         check_module_size(bytes.len())?;
         if !bytes.starts_with(MAGIC) {
@@ -77,8 +78,8 @@ impl Module {
     /// Creates an instance. It takes up to milliseconds.
     ///
     /// # Errors
-    /// `invalid` if an import is unknown or has another type, the memory is too large, or `_initialize` fails; `overloaded` if
-    /// `memory` cannot grow to its size.
+    /// `invalid` if an import is unknown or has another type, the memory is too large, or `_initialize`
+    /// fails; `overloaded` if `memory` cannot grow to its size.
     pub fn instantiate(&self, memory: Reservation) -> Result<Box<Instance>> {
         let mut store = Store::new(self.module.engine(), Host::new(Limiter::new(memory)?));
         store.limiter(|host| &mut host.limiter);
@@ -127,7 +128,8 @@ fn malformed(error: impl Display) -> Error {
         .hint("if the file is complete, build it for WebAssembly 2.0 without SIMD and multi-value")
 }
 
-/// Checks the origin of the imports, that the exports are there, and the limits that wasmi has no setting for.
+/// Checks the origin of the imports, that the exports are there, and the limits that wasmi has no setting
+/// for.
 fn check_interface(bytes: &[u8]) -> Result<()> {
     let mut missing = vec![(PROCESS, ExternalKind::Func), (MEMORY, ExternalKind::Memory)];
     for payload in Parser::new(0).parse_all(bytes) {

@@ -1,4 +1,5 @@
-//! MessagePack, in which all values enter and leave a module. Unlike JSON, it is cheap to parse in an interpreter.
+//! MessagePack, in which all values enter and leave a module. Unlike JSON, it is cheap to parse in an
+//! interpreter.
 
 use rmpv::{ValueRef, decode::read_value_ref_with_max_depth, encode::write_value_ref};
 use serde::{Serialize, Serializer, ser::Error as _};
@@ -47,8 +48,8 @@ pub(super) fn from_scalar(value: Scalar<'_>) -> ValueRef<'_> {
     }
 }
 
-/// None for a container, an integer beyond `i64` and malformed text. A NaN loses its sign and payload, which depend on the
-/// hardware that has computed it.
+/// None for a container, an integer beyond `i64` and malformed text. A NaN loses its sign and payload, which
+/// depend on the hardware that has computed it.
 pub(super) fn to_scalar<'a>(value: &ValueRef<'a>) -> Option<Scalar<'a>> {
     Some(match *value {
         ValueRef::Nil => Scalar::Null,
@@ -135,7 +136,8 @@ pub(super) fn from_json(text: &str) -> Result<Vec<u8>> {
         .map_err(|error| Error::invalid(format!("the argument cannot be read: {error}")))
 }
 
-/// Converts the value that a call returns. As in rows, bytes are base64, and floats that JSON lacks are strings.
+/// Converts the value that a call returns. As in rows, bytes are base64, and floats that JSON lacks are
+/// strings.
 pub(super) fn to_json(value: &ValueRef<'_>) -> Result<String> {
     serde_json::to_string(&AsJson(value))
         .map_err(|error| Error::invalid(format!("it returns a value that JSON cannot hold: {error}")))

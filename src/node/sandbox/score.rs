@@ -45,10 +45,12 @@ impl ScoreRequest {
         self.features.len()
     }
 
-    /// The plan for its output, a schema for its features, and their packed row. Members that are not features are ignored.
+    /// The plan for its output, a schema for its features, and their packed row. Members that are not
+    /// features are ignored.
     ///
     /// # Errors
-    /// `invalid` if a feature has a wrong type. `not_found` if one is missing, or the model has no such output: that pauses a job.
+    /// `invalid` if a feature has a wrong type. `not_found` if one is missing, or the model has no such
+    /// output: that pauses a job.
     pub fn prepare(&self, model: &ModelVersion) -> Result<(Compiled, Schema, Vec<u8>)> {
         let features = msgpack::decode(&self.features)?;
         let values: BTreeMap<_, _> = msgpack::members(&features)?.into_iter().collect();

@@ -4,8 +4,8 @@ use embergrid_base::types::Result;
 use embergrid_core::catalog::BackendKind;
 use embergrid_engine::Options;
 
-/// The options for loading a model that names the backend `named`, which overrides that of `defaults`. May block while a GPU is
-/// initialised.
+/// The options for loading a model that names the backend `named`, which overrides that of `defaults`. May
+/// block while a GPU is initialised.
 ///
 /// Fails if the backend is not built in or has no device. There is no fallback to another one.
 pub fn options_for(named: Option<BackendKind>, defaults: &Options) -> Result<Options> {

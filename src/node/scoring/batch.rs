@@ -43,7 +43,8 @@ pub struct Batch<T> {
 }
 
 impl<T> Batch<T> {
-    /// Computes the features of tagged rows. Those that are errors, or for which that fails, are passed to `refuse` instead.
+    /// Computes the features of tagged rows. Those that are errors, or for which that fails, are passed to
+    /// `refuse` instead.
     pub fn gather<'a>(
         binding: Arc<Compiled>,
         model: Arc<Loaded>,

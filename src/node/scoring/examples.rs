@@ -5,7 +5,8 @@ use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::InputSignature;
 use embergrid_engine::{Data, Model, Tensor};
 
-/// Returns the outputs for the model's examples. Fails unless it takes the longest text, and gives as many elements for a short one.
+/// Returns the outputs for the model's examples. Fails unless it takes the longest text, and gives as many
+/// elements for a short one.
 pub(super) fn try_examples(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     let run = |row: &[Tensor]| model.run(&Vec::from_iter(row.iter().map(Tensor::view))).map_err(Error::from);
     let mut row = trial_rows(model, inputs, 1);

@@ -15,7 +15,8 @@ use embergrid_core::{
 };
 use embergrid_engine::shapley::{Affine, Attribution, Margin, TreeShap, permutation};
 
-/// The most input bytes that an estimate builds for one row: about 1,000 numbers a row against 64 reference rows.
+/// The most input bytes that an estimate builds for one row: about 1,000 numbers a row against 64 reference
+/// rows.
 const MAX_ESTIMATE_BYTES: usize = 1 << 30;
 /// The most input bytes in one run of the model.
 const RUN_BYTES: usize = 1 << 20;
@@ -42,8 +43,9 @@ impl Explainer {
     /// Chooses the method. `binding` and `score` must have been compiled for `version`.
     ///
     /// # Errors
-    /// `invalid` if the score is a class, if the method needs reference rows that the version lacks, or if the model has too many
-    /// features for an estimate. `unavailable` while the model or its reference rows are not loaded.
+    /// `invalid` if the score is a class, if the method needs reference rows that the version lacks, or if
+    /// the model has too many features for an estimate. `unavailable` while the model or its reference rows
+    /// are not loaded.
     pub fn new(
         models: &Models,
         version: &ModelVersion,
@@ -80,8 +82,8 @@ impl Explainer {
         self.model.cost_us(self.evaluations())
     }
 
-    /// Explains a row, which must be read through the binding's schema. This takes as long as tens of scores with TreeSHAP, and
-    /// thousands with an estimate: keep it off the threads that serve writes.
+    /// Explains a row, which must be read through the binding's schema. This takes as long as tens of scores
+    /// with TreeSHAP, and thousands with an estimate: keep it off the threads that serve writes.
     ///
     /// # Errors
     /// If the model refuses the row, or a result is not finite. No error shows a value of a reference row.

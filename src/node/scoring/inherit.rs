@@ -15,7 +15,8 @@ impl Signature {
     /// The signature of `model`, with the features and null policies of `before`. `digest` is that of its
     /// file.
     ///
-    /// Fails if the width of an input has changed and the file does not name its features, or if `before` has been rewritten.
+    /// Fails if the width of an input has changed and the file does not name its features, or if `before` has
+    /// been rewritten.
     pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
         if before.rewrite != Rewrite::None {
             return Err(Error::invalid(format!(
@@ -51,7 +52,8 @@ fn input(port: &Port, named: &[String], old: &InputSignature, version: u32) -> R
     let known = || old.features.iter().map(String::as_str);
     let column = |name: &String| find_feature(name, known()).map_or(name, |at| &old.features[at]).clone();
     let kind = element_kind(port)?;
-    // The same width in another shape would give the features another meaning, so several dimensions must stay as they were.
+    // The same width in another shape would give the features another meaning, so several dimensions must
+    // stay as they were.
     let is_flat = old.shape.is_empty();
     let shape =
         if is_flat && named.is_empty() && fits(port, &[width]) { vec![width] } else { old.shape.clone() };

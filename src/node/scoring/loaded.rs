@@ -39,7 +39,8 @@ impl Loaded {
         }
     }
 
-    /// Warms the model up with [trial rows](trial_rows), and measures its cost on the clock `now_us`. It blocks.
+    /// Warms the model up with [trial rows](trial_rows), and measures its cost on the clock `now_us`. It
+    /// blocks.
     ///
     /// # Errors
     /// If the model fails, unless it may accept only the categories that it was trained with.
@@ -72,7 +73,8 @@ impl Loaded {
         Ok(shortest_us)
     }
 
-    /// The time of a row that runs alone, in microseconds, if it was measured. Unlike [`cost_us`](Self::cost_us), it does not rise with the load.
+    /// The time of a row that runs alone, in microseconds, if it was measured. Unlike
+    /// [`cost_us`](Self::cost_us), it does not rise with the load.
     pub fn latency_us(&self) -> Option<u64> {
         Some(self.shortest_run_us.load(Ordering::Relaxed)).filter(|us| *us != u64::MAX)
     }

@@ -58,7 +58,8 @@ impl Models {
         self.find(key).ok_or_else(|| self.failure(key).unwrap_or_else(pending))
     }
 
-    /// The rows that explanations of a version compare with; `None` if it was deployed without reference data.
+    /// The rows that explanations of a version compare with; `None` if it was deployed without reference
+    /// data.
     pub fn background(&self, model: &ModelKey) -> Result<Option<Arc<Background>>> {
         model.reference.map_or(Ok(None), |digest| Ok(self.reference(digest)?.background.clone()))
     }

@@ -43,8 +43,9 @@ pub(super) fn describe(
     Ok(outputs)
 }
 
-/// Whether the scores of one row cannot be probabilities. Exporters give margins the same name and labels, and compute them with any
-/// operators. If the model predicts one class (`has_label`), the probabilities of all add up to one.
+/// Whether the scores of one row cannot be probabilities. Exporters give margins the same name and labels,
+/// and compute them with any operators. If the model predicts one class (`has_label`), the probabilities of
+/// all add up to one.
 fn are_margins(scores: &Data, has_label: bool) -> bool {
     let scores: Vec<f64> = match scores {
         Data::F32(scores) => scores.iter().copied().map(f64::from).collect(),

@@ -10,8 +10,8 @@ use embergrid_engine::{
     processing::{self, CropRounding, Head, Image, Interpolation, Pooling, Processing, Resize, Text},
 };
 
-/// The file that nodes load for an ONNX file with this manifest; `None` if it is `model` itself. `read` returns a file that the
-/// manifest names. It blocks, and takes twice the size of the file in memory.
+/// The file that nodes load for an ONNX file with this manifest; `None` if it is `model` itself. `read`
+/// returns a file that the manifest names. It blocks, and takes twice the size of the file in memory.
 ///
 /// # Errors
 /// `invalid` if the manifest does not fit the graph.

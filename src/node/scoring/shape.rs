@@ -18,8 +18,8 @@ pub fn declared_width(port: &Port) -> Result<Option<usize>> {
     dims.map(|dims| width_of(port, dims)).transpose()
 }
 
-/// The dimensions of a row: those that the manifest has `stated`, or else those of the graph, where one open dimension follows from the
-/// number of features.
+/// The dimensions of a row: those that the manifest has `stated`, or else those of the graph, where one open
+/// dimension follows from the number of features.
 pub(super) fn row_dims(port: &Port, stated: &[usize], features: usize) -> Result<Vec<usize>> {
     let refuse = |fault: String| {
         Error::invalid(format!("input `{}` of shape {} {fault}", port.name, port.shape_text()))

@@ -26,8 +26,8 @@ pub struct Signature {
 
 impl Signature {
     /// The signature of `model` as `manifest` names its parts. Without a manifest every input must be a named
-    /// scalar, which is then its own feature, or the file must name the columns of its one input. If the manifest [rewrites](super::rewrite)
-    /// the file, `model` is the result.
+    /// scalar, which is then its own feature, or the file must name the columns of its one input. If the
+    /// manifest [rewrites](super::rewrite) the file, `model` is the result.
     pub fn of(model: &Model, manifest: Option<&Manifest>) -> Result<Signature> {
         let Some(manifest) = manifest else { return Signature::described(model, &[], &[]) };
         let inputs = processing::inputs(manifest);

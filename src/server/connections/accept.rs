@@ -44,8 +44,9 @@ pub(crate) async fn accept(
     }
 }
 
-/// Chooses the thread for a connection by their open connections: the first with the fewest pairs. The SDK opens a busy and an idle
-/// connection together, and the first thread is the cheapest if it also carries peer traffic.
+/// Chooses the thread for a connection by their open connections: the first with the fewest pairs. The SDK
+/// opens a busy and an idle connection together, and the first thread is the cheapest if it also carries peer
+/// traffic.
 fn lane_of(connections: impl Iterator<Item = usize>) -> usize {
     connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(lane, _)| lane)
 }
@@ -101,7 +102,8 @@ impl Acceptor<'_> {
         }
     }
 
-    /// Handles a failed `accept`. The usual cause is a lack of file descriptors, so this closes an idle connection.
+    /// Handles a failed `accept`. The usual cause is a lack of file descriptors, so this closes an idle
+    /// connection.
     async fn recover(&mut self, error: &io::Error) {
         if self.warnings.allows(Trouble::NotAccepted, self.now) {
             tracing::warn!("failed to accept a connection: {error}");

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
 /// Shared by a connection and its entry in the table.
 ///
-/// [`end`](Self::end) writes `requests` and reads `is_queued`; [`enqueue`](Self::enqueue) does the reverse. With sequential
-/// consistency one of them sees the other, so an idle connection is never missing from the eviction queue.
+/// [`end`](Self::end) writes `requests` and reads `is_queued`; [`enqueue`](Self::enqueue) does the reverse.
+/// With sequential consistency one of them sees the other, so an idle connection is never missing from the
+/// eviction queue.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     requests: AtomicU32,

@@ -1,7 +1,8 @@
-//! Hierarchical fair queueing of a thread's time: equal shares for users, and within a user's share for its connections.
+//! Hierarchical fair queueing of a thread's time: equal shares for users, and within a user's share for its
+//! connections.
 //!
-//! Start-time fair queueing (Goyal, Guo, Vin, OSDI 1996): each user and connection has a virtual time, which advances as it runs,
-//! and the waiter with the earliest goes next.
+//! Start-time fair queueing (Goyal, Guo, Vin, OSDI 1996): each user and connection has a virtual time, which
+//! advances as it runs, and the waiter with the earliest goes next.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +81,8 @@ fn near(now_us: u64, used_us: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Runs busy connections, each with its user and the length of its turns, for a second. Returns the percentage that each got.
+    /// Runs busy connections, each with its user and the length of its turns, for a second. Returns the
+    /// percentage that each got.
     fn shares(queue: &mut FairQueue<usize>, connections: &[(&str, u64)]) -> Vec<u64> {
         let mut flows = Vec::from_iter(connections.iter().map(|(user, _)| Flow::new(Tenant::of(user))));
         flows.iter().enumerate().for_each(|(number, flow)| queue.push(flow, number));

@@ -23,7 +23,8 @@ impl HeadMemory {
         self.is_http1 == Some(true)
     }
 
-    /// Counts bytes that have arrived while no request was in flight. After an error the connection must be closed.
+    /// Counts bytes that have arrived while no request was in flight. After an error the connection must be
+    /// closed.
     pub(super) fn receive(&mut self, bytes: &[u8]) -> Result<()> {
         if bytes.is_empty() || !*self.is_http1.get_or_insert_with(|| !bytes.starts_with(b"PRI * HTTP/2.0")) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Client connections: the connection limit, the eviction of idle connections, and their shares of the threads.
+//! Client connections: the connection limit, the eviction of idle connections, and their shares of the
+//! threads.
 
 mod accept;
 mod activity;
@@ -74,7 +75,8 @@ impl Connections {
     }
 }
 
-/// A connection's handle to its table entry. Requests clone it, so they write to no memory that other threads use.
+/// A connection's handle to its table entry. Requests clone it, so they write to no memory that other threads
+/// use.
 #[derive(Debug)]
 struct Slot {
     id: ConnectionId,
@@ -132,7 +134,8 @@ impl Connection {
         self.slot.closer()
     }
 
-    /// Whether the connection is safe from eavesdropping: it is encrypted, or comes from the node's own machine.
+    /// Whether the connection is safe from eavesdropping: it is encrypted, or comes from the node's own
+    /// machine.
     pub(super) fn is_private(&self) -> bool {
         self.is_encrypted || self.address.is_some_and(|address| address.is_loopback())
     }
@@ -167,7 +170,8 @@ impl ActiveRequest {
         self.slot.closer()
     }
 
-    /// Counts a chunk of its response until the guard is dropped. Also returns the bytes of all such chunks of the connection.
+    /// Counts a chunk of its response until the guard is dropped. Also returns the bytes of all such chunks
+    /// of the connection.
     pub(super) fn count_unsent(&self, bytes: usize) -> (Unsent, usize) {
         (Unsent { slot: self.slot.clone(), bytes }, self.slot.unsent.fetch_add(bytes, Relaxed) + bytes)
     }

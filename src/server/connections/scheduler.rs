@@ -1,8 +1,9 @@
 //! Time slices for the clients of one thread.
 //!
-//! tokio runs ready tasks in order, so every step of a task would wait for a turn of every busy request. On the thread that also
-//! carries heartbeats and replication, enough requests would then cause a failover. So clients run through a [`Gate`], which closes
-//! when they have together used a slice. The thread then runs everything else, and lets them continue in [fair](FairQueue) order.
+//! tokio runs ready tasks in order, so every step of a task would wait for a turn of every busy request. On
+//! the thread that also carries heartbeats and replication, enough requests would then cause a failover. So
+//! clients run through a [`Gate`], which closes when they have together used a slice. The thread then runs
+//! everything else, and lets them continue in [fair](FairQueue) order.
 
 use std::{
     future::poll_fn,

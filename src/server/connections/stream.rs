@@ -22,9 +22,11 @@ use super::{Accepted, Connection, Gate, Place, head::HeadMemory};
 use crate::tls::{Tls, Transport};
 use embergrid_node::budget::Budget;
 
-/// The longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and an idle connection keeps that buffer.
+/// The longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and an idle connection
+/// keeps that buffer.
 const MAX_READ_BYTES: u64 = (32 << 10) - 1;
-/// HTTP/2 parses frames outside of any request, where its time cannot be measured. So reads are charged at this rate.
+/// HTTP/2 parses frames outside of any request, where its time cannot be measured. So reads are charged at
+/// this rate.
 const PARSED_BYTES_PER_US: usize = 128;
 
 /// A client's connection, on the thread that serves it. After eviction, I/O fails instead of waiting.

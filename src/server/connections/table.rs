@@ -55,7 +55,8 @@ impl<H> ConnectionTable<H> {
         ConnectionTable { max, regular: 0, open: HashMap::new(), idle: BTreeMap::new(), next: 0, sweeps: 0 }
     }
 
-    /// Admits a connection. At the limit, evicts the one that has been idle longest. Returns `None` if all are in use.
+    /// Admits a connection. At the limit, evicts the one that has been idle longest. Returns `None` if all
+    /// are in use.
     pub(super) fn admit(&mut self, closer: H, activity: Arc<Activity>) -> Option<ConnectionId> {
         if self.open.len() >= self.max && !self.free_slot() {
             return None;
@@ -127,7 +128,8 @@ impl<H> ConnectionTable<H> {
         None
     }
 
-    /// Moves a connection to the back of the eviction queue, or removes it from the queue while a request is in flight.
+    /// Moves a connection to the back of the eviction queue, or removes it from the queue while a request is
+    /// in flight.
     pub(super) fn requeue(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.get_mut(&id) else { return };
         entry.has_asked |= entry.activity.is_used();

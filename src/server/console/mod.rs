@@ -1,4 +1,5 @@
-//! The web console: static files that are compiled into the binary, and call the public HTTP API from the browser.
+//! The web console: static files that are compiled into the binary, and call the public HTTP API from the
+//! browser.
 //!
 //! The files hold no data, so they need no token. `assets/main.js` is the way into their code.
 
@@ -21,8 +22,8 @@ const ROOT: &str = "/ui/";
 /// The paths that redirect to the page. The target is relative, so that a reverse proxy may add a prefix.
 const SHORTCUTS: [&str; 2] = ["/", "/ui"];
 
-/// Allows the node's own files and API, and the import map in `index.html` by its hash. Trusted Types without a policy make the
-/// browser refuse every way to turn a string into markup or code.
+/// Allows the node's own files and API, and the import map in `index.html` by its hash. Trusted Types without
+/// a policy make the browser refuse every way to turn a string into markup or code.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'sha256-YoSkaUsibu8JZunADtNoYYDlwtsNwsU9fpVozsRfCcA='; \
     style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";

@@ -176,8 +176,8 @@ async fn write(
     v1::WriteAllReply { results, failed, warnings: batch.report().await.warnings }
 }
 
-/// Returns the result of each element, and the number of those that have failed. Once the results have `max_bytes`, the
-/// remaining elements are refused.
+/// Returns the result of each element, and the number of those that have failed. Once the results have
+/// `max_bytes`, the remaining elements are refused.
 async fn run<R: Message>(
     batch: &mut Batch,
     max_bytes: usize,

@@ -1,7 +1,7 @@
 //! Estimates the memory of a protobuf message before it is decoded.
 //!
-//! Two bytes on the wire may be an element of a repeated field that takes a hundred in memory. The estimate follows the
-//! descriptors, so it covers every request, also those of calls that are added later.
+//! Two bytes on the wire may be an element of a repeated field that takes a hundred in memory. The estimate
+//! follows the descriptors, so it covers every request, also those of calls that are added later.
 
 use std::collections::HashMap;
 
@@ -63,8 +63,8 @@ impl Descriptors {
         self.requests.get(path).map(String::as_str)
     }
 
-    /// Estimates the bytes that the repeated fields of a message take once it is decoded, beyond those of its encoding. No type
-    /// contains itself, which bounds the recursion.
+    /// Estimates the bytes that the repeated fields of a message take once it is decoded, beyond those of its
+    /// encoding. No type contains itself, which bounds the recursion.
     pub(super) fn footprint(
         &self,
         name: &str,

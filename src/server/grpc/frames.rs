@@ -1,7 +1,7 @@
 //! Reads the frames of a session from the body of its request.
 //!
-//! tonic's decoder is bypassed: it allocates a message without asking the budget, and keeps a buffer as long as the longest
-//! message for the life of the stream.
+//! tonic's decoder is bypassed: it allocates a message without asking the budget, and keeps a buffer as long
+//! as the longest message for the life of the stream.
 
 use std::{sync::Arc, time::Duration};
 

@@ -177,7 +177,8 @@ impl Adapter {
     }
 }
 
-/// Looks a map up after checking the grant, so that a caller without it does not learn whether the map exists.
+/// Looks a map up after checking the grant, so that a caller without it does not learn whether the map
+/// exists.
 pub(super) fn open_map<'a>(
     service: &Service,
     caller: &Caller,

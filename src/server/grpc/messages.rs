@@ -1,5 +1,5 @@
-//! Admission of the messages of gRPC requests: the memory that they take when they are decompressed and decoded counts against
-//! the budget before tonic gets them.
+//! Admission of the messages of gRPC requests: the memory that they take when they are decompressed and
+//! decoded counts against the budget before tonic gets them.
 
 use std::sync::Arc;
 
@@ -57,8 +57,8 @@ struct Call {
     share: Arc<Reservation>,
 }
 
-/// Splits a body into its messages, each with its prefix. Unlike a session's reader, it reserves nothing for a stated length, so
-/// its buffer grows only as bytes arrive.
+/// Splits a body into its messages, each with its prefix. Unlike a session's reader, it reserves nothing for
+/// a stated length, so its buffer grows only as bytes arrive.
 struct Messages {
     call: Call,
     pieces: BodyDataStream,

@@ -1,10 +1,11 @@
 //! A table of the methods of a gRPC service.
 //!
-//! It replaces tonic's generated server, which compiles a copy of tonic's machinery for each method. Here the unary methods
-//! share one copy through [`RawCodec`], and so do the methods that stream their response.
+//! It replaces tonic's generated server, which compiles a copy of tonic's machinery for each method. Here the
+//! unary methods share one copy through [`RawCodec`], and so do the methods that stream their response.
 //!
-//! The methods do not implement tonic's generated traits either. With `async_trait`, the compiler proves for each method again that
-//! the whole node is `Send` (rust-lang/rust#87012). A test compares the table with the protobuf descriptors instead.
+//! The methods do not implement tonic's generated traits either. With `async_trait`, the compiler proves for
+//! each method again that the whole node is `Send` (rust-lang/rust#87012). A test compares the table with the
+//! protobuf descriptors instead.
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +45,8 @@ pub(super) struct Methods {
 }
 
 impl Methods {
-    /// An empty table for the service with this full name. Requests may be compressed with any of `encodings`.
+    /// An empty table for the service with this full name. Requests may be compressed with any of
+    /// `encodings`.
     pub(super) fn new(service: &'static str, encodings: &'static [CompressionEncoding]) -> Self {
         Methods {
             service,
@@ -71,7 +73,8 @@ impl Methods {
         self.route::<Q, R>(name, Box::new(route))
     }
 
-    /// Adds a unary method on a hot path. It has its own copy of tonic's machinery, and encodes its response in place.
+    /// Adds a unary method on a hot path. It has its own copy of tonic's machinery, and encodes its response
+    /// in place.
     pub(super) fn hot_unary<Q, R>(self, name: &'static str, method: Method<Q, R>) -> Self
     where
         Q: Message + Default + 'static,

@@ -29,7 +29,8 @@ impl Adapter {
     }
 }
 
-/// Splits a request into its caller and its message. It refuses an idempotency key, which would promise a safe retry.
+/// Splits a request into its caller and its message. It refuses an idempotency key, which would promise a
+/// safe retry.
 pub(super) fn accept<Q>(request: Request<Q>) -> std::result::Result<(Caller, Q), Status> {
     match accept_keyed(request)? {
         (caller, None, message) => Ok((caller, message)),

@@ -1,6 +1,7 @@
 //! The routes of the administrative calls.
 //!
-//! A request's fields come from the path, the query and a JSON body. For two calls, the body is a file instead.
+//! A request's fields come from the path, the query and a JSON body. For two calls, the body is a file
+//! instead.
 
 use std::sync::LazyLock;
 
@@ -141,7 +142,8 @@ fn add(fields: &mut Fields, name: &str, value: &Value) -> Result<()> {
     fields.push(name, &to_raw_value(value).expect("a value has a JSON form"))
 }
 
-/// The value of a parameter. A text that is not of the schema's type stays a text, which the request then refuses.
+/// The value of a parameter. A text that is not of the schema's type stays a text, which the request then
+/// refuses.
 fn parameter(schema: &Value, text: &str) -> Value {
     // An optional field has a list of types.
     let parsed = match schema["type"].as_str().or(schema["type"][0].as_str()) {

@@ -165,8 +165,8 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 pub(super) struct BatchReply<'a, T> {
     /// The number of rows that have an error; the status is 207 if there are any.
     failed: usize,
-    /// One for each column that is `uncounted` or `ignored` in a row. Of history or labels with past times: one if rows that are already
-    /// replayed or served may lack them.
+    /// One for each column that is `uncounted` or `ignored` in a row. Of history or labels with past times:
+    /// one if rows that are already replayed or served may lack them.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: &'a [String],
     /// Of rows and updates: the report that `embergrid --json map load` prints.

@@ -11,7 +11,8 @@ use embergrid_base::{
 };
 use embergrid_service::offload::offload;
 
-/// Rewrites JSON or server-sent events. Each chunk of a stream must end between tokens, as pages and events do.
+/// Rewrites JSON or server-sent events. Each chunk of a stream must end between tokens, as pages and events
+/// do.
 pub(super) fn as_text(response: Response) -> Response {
     response.map(|body| {
         let chunks = body.into_data_stream().map_err(|error| Error::internal(error.to_string()));

@@ -26,8 +26,8 @@ const KEY: &str = "__key";
 const AFFINITY: &str = "__affinity";
 const VALUE: &str = "__value";
 
-/// Objects of columns, each with the key under its name or `__key`, and perhaps `__affinity`. A plain map's value is `__value`.
-/// Anything else is answered by an error at its index.
+/// Objects of columns, each with the key under its name or `__key`, and perhaps `__affinity`. A plain map's
+/// value is `__value`. Anything else is answered by an error at its index.
 #[derive(JsonSchema)]
 #[schemars(with = "List<Value, MAX_BATCH_ROWS>", extend("examples" = [[{"id": 17, "amount": 12.5}]]))]
 pub(super) enum Records {}

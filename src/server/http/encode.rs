@@ -80,8 +80,8 @@ pub(super) struct Rows<T> {
     rows: Vec<T>,
 }
 
-/// Streams [`Rows`] from non-empty pages. An error in the first page becomes the response. A later one aborts the
-/// transfer, so that a partial result is not mistaken for a complete one.
+/// Streams [`Rows`] from non-empty pages. An error in the first page becomes the response. A later one aborts
+/// the transfer, so that a partial result is not mistaken for a complete one.
 pub(super) async fn stream_rows(pages: BoxStream<'static, Result<Page>>, caller: Caller) -> Result<Response> {
     let mut pages = stream::until(pages, caller.ended()).fuse();
     let first = pages.try_next().await?.unwrap_or_default();

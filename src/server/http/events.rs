@@ -28,8 +28,8 @@ use embergrid_service::{
 /// Disables nginx's response buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
-/// A stream without end. This is the data of the events `snapshot`, `added`, `updated` and `removed`. `snapshot_end`, `bookmark`,
-/// `overrun` and `unavailable` are markers; `error` is the last.
+/// A stream without end. This is the data of the events `snapshot`, `added`, `updated` and `removed`.
+/// `snapshot_end`, `bookmark`, `overrun` and `unavailable` are markers; `error` is the last.
 #[derive(JsonSchema)]
 #[schemars(with = "Keyed<'static, Change<'static>>")]
 pub(super) enum Events {}

@@ -50,7 +50,8 @@ pub(crate) fn live() -> Response {
     probe(Check::Live, None)
 }
 
-/// Readiness: the node serves at least one partition, itself or through another node, and no bad link takes it out of service.
+/// Readiness: the node serves at least one partition, itself or through another node, and no bad link takes
+/// it out of service.
 pub(super) fn ready(service: &Service) -> Response {
     probe(Check::Ready, why_not_ready(service.grid()).as_deref())
 }
@@ -168,8 +169,8 @@ pub(crate) fn not_started(reason: &str) -> Response {
     probe(Check::Started, Some(reason))
 }
 
-/// Whether the node can be stopped safely: every partition has an in-sync replica on another live node, and the others have a
-/// quorum without the node's vote.
+/// Whether the node can be stopped safely: every partition has an in-sync replica on another live node, and
+/// the others have a quorum without the node's vote.
 pub(super) fn safe_to_stop(service: &Service) -> Response {
     let catalog = service.grid().catalog();
     let health = service.grid().health();
@@ -192,7 +193,8 @@ pub(super) fn safe_to_stop(service: &Service) -> Response {
     probe(Check::SafeToStop, Some(&reason))
 }
 
-/// The reason why the remaining nodes would lack a quorum; none if this node can hand over its vote, or is the last one.
+/// The reason why the remaining nodes would lack a quorum; none if this node can hand over its vote, or is
+/// the last one.
 fn vote_is_needed(
     catalog: &Catalog,
     health: &ClusterHealth,

@@ -1,7 +1,7 @@
 //! HTTP: rows and definitions as JSON, inference, metrics, health.
 //!
-//! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the [OpenAPI](openapi)
-//! description and the reference are all made from it.
+//! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the
+//! [OpenAPI](openapi) description and the reference are all made from it.
 
 mod admin;
 mod batch;
@@ -87,7 +87,8 @@ async fn dispatch(
             let as_text = call.flag(parameter::BIG_INTEGERS_AS_TEXT)?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
-                // With its body unread, the connection would be reset, and the client might miss the response.
+                // With its body unread, the connection would be reset, and the client might miss the
+                // response.
                 Ok(false) => call.batch_body().await.and(Err(layout_changed())),
                 Err(error) => Err(error),
             };

@@ -137,8 +137,8 @@ impl Schemas {
     }
 }
 
-/// The beginning of the operation of an administrative call, and its parameters. A field is in the path, or else in the body if
-/// that is free for it, or else in the query.
+/// The beginning of the operation of an administrative call, and its parameters. A field is in the path, or
+/// else in the body if that is free for it, or else in the query.
 fn admin_operation(route: &Route, call: &AdminRoute) -> (Value, Vec<Value>) {
     let has_body = route.request.is_none() && !["GET", "DELETE"].contains(&route.method);
     let mut parameters = Vec::new();

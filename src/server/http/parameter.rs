@@ -62,16 +62,21 @@ query! {
     OLD "old": bool;
     /// The write is given up after so many milliseconds; 0: no deadline.
     DEADLINE_MS "deadline_ms": u32;
-    /// The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds since 1970.
+    /// The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds
+    /// since 1970.
     TIME_UNIT "time_unit": TimeUnit;
-    /// True stores new rows of a map with context without reads and scores, until a backfill replays them; it takes the grant `admin`
-    /// too. False writes them live. Such a map requires one of them if a row is more than its lateness old.
+    /// True stores new rows of a map with context without reads and scores, until a backfill replays them; it
+    /// takes the grant `admin` too. False writes them live. Such a map requires one of them if a row is more
+    /// than its lateness old.
     HISTORY "history": bool;
-    /// Gives each true label without a time its row's event time plus this delay, such as `7d`, but no later than now.
+    /// Gives each true label without a time its row's event time plus this delay, such as `7d`, but no later
+    /// than now.
     LABEL_DELAY "label_delay": String;
-    /// Whether a malformed row fails alone, or refuses the whole batch. The default is true, except for history.
+    /// Whether a malformed row fails alone, or refuses the whole batch. The default is true, except for
+    /// history.
     SKIP_ERRORS "skip_errors": bool;
-    /// The score, if there are several: a column of a map, or an output of a model such as `probabilities.fraud`.
+    /// The score, if there are several: a column of a map, or an output of a model such as
+    /// `probabilities.fraud`.
     SCORE "score": String;
     /// The `entity` of sections of context windows; by default the entity of the rolling features.
     ENTITY "entity": String;
@@ -91,7 +96,8 @@ query! {
     SIZE "size": usize;
     /// The columns of each row, separated by commas; all by default.
     COLUMNS "columns": String;
-    /// Only these kinds of events, separated by commas: `snapshot`, `added`, `updated`, `removed`. Without it, all.
+    /// Only these kinds of events, separated by commas: `snapshot`, `added`, `updated`, `removed`. Without
+    /// it, all.
     KINDS "kinds": String;
     /// Begins with the rows as they are, unless it resumes. The default is true.
     SNAPSHOT "snapshot": bool;
@@ -99,8 +105,8 @@ query! {
     FROM "from": String;
     /// Checks everything and reports the outcome, but changes nothing.
     DRY_RUN "dry_run": bool;
-    /// Accepts a change even if a binding can then not be rolled back, another model version fills a vector column, or the records of a
-    /// source may count twice in rolling features.
+    /// Accepts a change even if a binding can then not be rolled back, another model version fills a vector
+    /// column, or the records of a source may count twice in rolling features.
     FORCE "force": bool;
     /// Refuses the request if the resource exists.
     CREATE_ONLY "create_only": bool;

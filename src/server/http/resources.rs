@@ -1,4 +1,5 @@
-//! Shorthands for the calls on resources: paths for maps, models and bindings, and `PUT` for an apply of one resource.
+//! Shorthands for the calls on resources: paths for maps, models and bindings, and `PUT` for an apply of one
+//! resource.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use embergrid_api::{
 use embergrid_base::types::{Error, Result};
 use embergrid_endpoints as endpoints;
 
-/// The `spec` of a `Resource` of this kind, or the whole resource. It may omit what the path says. TOML is accepted too.
+/// The `spec` of a `Resource` of this kind, or the whole resource. It may omit what the path says. TOML is
+/// accepted too.
 #[derive(JsonSchema)]
 #[schemars(with = "Json")]
 pub(super) enum Spec {}

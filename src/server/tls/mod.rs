@@ -125,7 +125,8 @@ impl Renewal {
         }
     }
 
-    /// Rebuilds the configuration if its inputs have changed. After an error the previous certificate stays in use.
+    /// Rebuilds the configuration if its inputs have changed. After an error the previous certificate stays
+    /// in use.
     async fn renew(&mut self) {
         let source = self.read().await;
         if self.source.as_ref() == Some(&source) {

@@ -23,7 +23,8 @@ impl Caller {
         Caller { login, address, audit }
     }
 
-    /// Returns this caller with all grants, for a request that the node makes once it has authorized this one.
+    /// Returns this caller with all grants, for a request that the node makes once it has authorized this
+    /// one.
     pub(crate) fn elevated(&self) -> Caller {
         let user =
             self.user().map(|user| Arc::new(User { grants: [Grant::All].into(), ..User::clone(user) }));
@@ -50,14 +51,14 @@ impl Caller {
         self.user().is_none_or(|user| user.may(action))
     }
 
-    /// Fails, and records the refusal, unless the caller may perform the action. `call` names the method. A token may be revoked
-    /// during a request, so a handler that waits for more input checks again.
+    /// Fails, and records the refusal, unless the caller may perform the action. `call` names the method. A
+    /// token may be revoked during a request, so a handler that waits for more input checks again.
     pub fn check(&self, call: &'static str, action: Action<'_>) -> Result<()> {
         self.check_need(call, Need::Direct(action))
     }
 
-    /// Like [`check`](Self::check), for a map that the request names by an id, a job or a binding. The refusal has the map's name
-    /// only if the caller may list it.
+    /// Like [`check`](Self::check), for a map that the request names by an id, a job or a binding. The
+    /// refusal has the map's name only if the caller may list it.
     pub(crate) fn check_indirect(&self, call: &'static str, action: Action<'_>) -> Result<()> {
         self.check_need(call, Need::Indirect(action))
     }
@@ -125,7 +126,8 @@ impl Caller {
         self.login.check().is_ok()
     }
 
-    /// Checks the grant for an administrative action on `subject`, and begins it. The audit log records every outcome.
+    /// Checks the grant for an administrative action on `subject`, and begins it. The audit log records every
+    /// outcome.
     pub(crate) fn begin(&self, call: &'static str, action: Action<'_>, subject: &str) -> Result<Act> {
         self.check(call, action).map(|()| self.act(call, subject))
     }
@@ -141,7 +143,8 @@ impl Caller {
         }
     }
 
-    /// Returns when the caller's streams have to end, with the reason: its token is no longer valid, or the server shuts down.
+    /// Returns when the caller's streams have to end, with the reason: its token is no longer valid, or the
+    /// server shuts down.
     pub async fn ended(self) -> Error {
         self.login.ended().await
     }
@@ -154,7 +157,8 @@ pub(crate) struct Act {
     /// The subject; `None` once the record is written or discarded.
     on: Option<String>,
     details: Vec<String>,
-    /// Whether its change is under way. If the client then disconnects, its record is exempt from the rate limit.
+    /// Whether its change is under way. If the client then disconnects, its record is exempt from the rate
+    /// limit.
     pub(crate) may_take_effect: bool,
 }
 
@@ -197,7 +201,8 @@ impl Act {
         record.with_detail(&self.details.join("; "))
     }
 
-    /// Records the outcome, once. Failures are counted like refusals, because a client can repeat them at no cost.
+    /// Records the outcome, once. Failures are counted like refusals, because a client can repeat them at no
+    /// cost.
     pub(crate) async fn end(&mut self, error: Option<&Error>) {
         if self.on.is_none() {
             return;

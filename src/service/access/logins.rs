@@ -90,7 +90,8 @@ impl Logins {
         self.version < catalog.version || self.next_expiry.is_some_and(|expiry| expiry <= now)
     }
 
-    /// The logins by a newer catalog, or at a later time. Tokens that stay valid keep their login, unless the grants change.
+    /// The logins by a newer catalog, or at a later time. Tokens that stay valid keep their login, unless the
+    /// grants change.
     pub(super) fn renewed(&self, catalog: &Catalog, now: Timestamp, shutdown: &CancellationToken) -> Self {
         let mut renewed = Logins { version: catalog.version, ..Logins::default() };
         if !catalog.has_users() {

@@ -1,12 +1,12 @@
 //! Access control: authentication and authorization.
 //!
-//! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything else looks at it. The
-//!   token is a local user's, or one of an OpenID Connect provider.
+//! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything
+//!   else looks at it. The token is a local user's, or one of an OpenID Connect provider.
 //! - Each method of the service checks the grant that it needs, with [`Caller::check`].
 //! - Operations on rows are checked one by one, in the [pipeline](super::pipeline).
 //!
-//! A cluster without users lets every client do everything. Calls between nodes are not checked: the node that the client
-//! reached has done so.
+//! A cluster without users lets every client do everything. Calls between nodes are not checked: the node
+//! that the client reached has done so.
 
 mod caller;
 mod logins;
@@ -90,8 +90,8 @@ impl Access {
 }
 
 impl Service {
-    /// Identifies the client at `address`. `token` is called only if the cluster has users. A refusal is written to the audit
-    /// log under the name `call`.
+    /// Identifies the client at `address`. `token` is called only if the cluster has users. A refusal is
+    /// written to the audit log under the name `call`.
     ///
     /// # Errors
     /// That of `token`, or `unauthenticated` if the token is not valid.
@@ -106,7 +106,8 @@ impl Service {
         Ok(Caller::new(login, address, self.access.audit.clone()))
     }
 
-    /// The tenant of the user with this token; the anonymous one if there is none. It grants nothing, and is not audited.
+    /// The tenant of the user with this token; the anonymous one if there is none. It grants nothing, and is
+    /// not audited.
     pub fn tenant_of(&self, token: &AccessToken) -> Tenant {
         let login = self.access.known(&self.access.logins.borrow(), token);
         login.map_or(Tenant::ANONYMOUS, |login| Caller::new(login, None, Audit::default()).tenant())

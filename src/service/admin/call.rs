@@ -66,7 +66,8 @@ impl Caller {
     /// Checks the grants that the table names for a call on `subject`, and records a refusal.
     ///
     /// # Errors
-    /// Those of [`check`](Self::check); `not_found` if the grants depend on a binding or a job that does not exist.
+    /// Those of [`check`](Self::check); `not_found` if the grants depend on a binding or a job that does not
+    /// exist.
     pub fn authorize(&self, catalog: &Catalog, info: &CallInfo, subject: &str) -> Result<()> {
         let call = info.audit_name;
         let check_owner = |grants: &[MapGrant], map: Result<&String>| {

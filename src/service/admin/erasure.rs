@@ -192,7 +192,8 @@ impl Places<'_> {
         }
     }
 
-    /// A latest row is found by its entity, or by the row of its event. Its own copies are beyond reach like those of the parent's rows.
+    /// A latest row is found by its entity, or by the row of its event. Its own copies are beyond reach like
+    /// those of the parent's rows.
     fn add_latest(&mut self, parent: &Map, subjects: &Subjects) {
         let catalog = self.catalog;
         let Some(map) = parent.latest().and_then(|latest| catalog.map(&latest.map).ok()) else { return };

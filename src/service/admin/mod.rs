@@ -1,4 +1,5 @@
-//! Handlers of the [administrative calls](embergrid_api::admin). Those of a subject with a module of its own are in that module.
+//! Handlers of the [administrative calls](embergrid_api::admin). Those of a subject with a module of its own
+//! are in that module.
 
 mod call;
 mod cluster;

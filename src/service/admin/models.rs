@@ -34,8 +34,8 @@ impl Handle<RemoveModel> for Service {
 }
 
 impl Service {
-    /// Deploys a version of the model `name` on every node. `upload` receives its files, and is polled only if the caller may
-    /// deploy. A deploy that fails has changed nothing.
+    /// Deploys a version of the model `name` on every node. `upload` receives its files, and is polled only
+    /// if the caller may deploy. A deploy that fails has changed nothing.
     pub async fn deploy(
         &self,
         caller: &Caller,

@@ -21,7 +21,8 @@ use embergrid_core::{
 
 /// The name of an apply in the audit log.
 pub(crate) const APPLY: &str = Apply::INFO.audit_name;
-/// The most previews of one apply. Each one after the first means that another change of the same resources has succeeded.
+/// The most previews of one apply. Each one after the first means that another change of the same resources
+/// has succeeded.
 const MAX_ATTEMPTS: usize = 16;
 
 impl Handle<Apply> for Service {
@@ -73,7 +74,8 @@ impl Handle<Delete> for Service {
         cx.check(kind.to_change(&catalog, &name))?;
         cx.act.set_subject(subject(kind, &name));
         cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
-        // The grant may depend on the stored resource, so one that this node does not know must not reach the leader.
+        // The grant may depend on the stored resource, so one that this node does not know must not reach the
+        // leader.
         kind.get(&catalog, &name, self.grid.time_of_day())?;
         let mut leftovers = kind.leftovers(&catalog, &name);
         if kind.name() == BindingSpec::KIND {
@@ -92,8 +94,8 @@ impl Handle<Delete> for Service {
 }
 
 impl Service {
-    /// Authorizes and applies a set, and starts over when another request changes one of its resources first. Begins the `acts`
-    /// for the audit log once the set is authorized.
+    /// Authorizes and applies a set, and starts over when another request changes one of its resources first.
+    /// Begins the `acts` for the audit log once the set is authorized.
     async fn apply_with_retries(
         &self,
         caller: &Caller,
@@ -119,8 +121,8 @@ impl Service {
             .hint("nothing was applied: try again"))
     }
 
-    /// Applies an authorized set to a copy of the catalog, and then to the cluster. `bytes` is the size of its documents.
-    /// Returns `None`, without a change, if the preview is outdated by then.
+    /// Applies an authorized set to a copy of the catalog, and then to the cluster. `bytes` is the size of
+    /// its documents. Returns `None`, without a change, if the preview is outdated by then.
     async fn check_and_commit(
         &self,
         caller: &Caller,
@@ -195,7 +197,8 @@ impl Service {
         Ok(resource)
     }
 
-    /// A resource as the caller may see it, with its live status: the catalog's, completed with the state of this node. A kind that has such state adds an arm.
+    /// A resource as the caller may see it, with its live status: the catalog's, completed with the state of
+    /// this node. A kind that has such state adds an arm.
     pub(crate) fn observe(
         &self,
         caller: &Caller,
@@ -233,7 +236,8 @@ impl Service {
     }
 }
 
-/// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding of that map.
+/// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding
+/// of that map.
 fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for lost in lost_rollbacks(before, after) {
         let map = &lost.binding.spec.map;
@@ -251,7 +255,8 @@ fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Appli
     }
 }
 
-/// Adds a warning to each model whose moved aliases evict revisions. The bindings that follow them need not be in the report.
+/// Adds a warning to each model whose moved aliases evict revisions. The bindings that follow them need not
+/// be in the report.
 fn warn_of_alias_evictions(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for applied in report.iter_mut().filter(|applied| applied.resource.kind == ModelSpec::KIND) {
         applied.changes.extend(after.alias_eviction_warning(before, &applied.resource.name));

@@ -90,12 +90,12 @@ impl Handle<BindingRevisions> for Service {
 }
 
 impl Service {
-    /// Changes which revision of a binding serves.
-    /// With `revision`, it acts only if that is the candidate, or the stable revision of a binding without one.
+    /// Changes which revision of a binding serves. With `revision`, it acts only if that is the candidate, or
+    /// the stable revision of a binding without one.
     ///
     /// # Errors
-    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the action needs, or if
-    /// another model version would fill a vector column without `force`.
+    /// `invalid` for a candidate that does not fit; `conflict` if the binding is in another state than the
+    /// action needs, or if another model version would fill a vector column without `force`.
     async fn control_rollout(
         &self,
         cx: &mut Context,
@@ -153,8 +153,8 @@ impl Caller {
         kind_named(BindingSpec::KIND)?.disclose(name, spec, &|action| self.may(action))
     }
 
-    /// Checks the grant `admin`, unless the grant `rules` allows the action: a shadow, a guarded rollout or a rollback between
-    /// revisions that differ only in their rules.
+    /// Checks the grant `admin`, unless the grant `rules` allows the action: a shadow, a guarded rollout or a
+    /// rollback between revisions that differ only in their rules.
     fn check_rollout(&self, catalog: &Catalog, stable: &Binding, action: &RolloutAction) -> Result<()> {
         let Err(denied) = self.require(Need::Indirect(Action::Define(&stable.spec.map))) else {
             return Ok(());
@@ -190,7 +190,8 @@ impl Caller {
         })
     }
 
-    /// Checks the grant `predict` for a candidate whose model the binding does not run yet, and returns that model.
+    /// Checks the grant `predict` for a candidate whose model the binding does not run yet, and returns that
+    /// model.
     pub(crate) fn check_candidate(
         &self,
         binding: &Binding,

@@ -1,4 +1,5 @@
-//! The details of audit records: the versions and digests that a call has put to work, and its SQL without literals.
+//! The details of audit records: the versions and digests that a call has put to work, and its SQL without
+//! literals.
 
 use embergrid_api::resource::{
     Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
@@ -57,7 +58,8 @@ pub(crate) fn revisions(catalog: &Catalog, name: &str) -> Vec<String> {
     stable.into_iter().chain(candidate).collect()
 }
 
-/// The outcome of an apply, the digest of the spec, and the versions or rows that it refers to in the catalog `after` it.
+/// The outcome of an apply, the digest of the spec, and the versions or rows that it refers to in the catalog
+/// `after` it.
 pub(crate) fn applied(after: &Catalog, Applied { resource, outcome, .. }: &Applied) -> Vec<String> {
     let name = &resource.name;
     let spec = &resource.spec;

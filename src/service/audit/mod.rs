@@ -1,5 +1,5 @@
-//! Audit log: a separate file with one JSON line for each administrative action, each scan or change of rows that names no keys, and
-//! each refusal.
+//! Audit log: a separate file with one JSON line for each administrative action, each scan or change of rows
+//! that names no keys, and each refusal.
 //!
 //! A line records the user, the client address, the call and its outcome. It never contains tokens, keys,
 //! rows or the literals of SQL.
@@ -68,7 +68,8 @@ impl Audit {
         self.count(|| Record::new(user, from, call, on, Some(error)));
     }
 
-    /// Records an event that a client can repeat at little cost. It is written within a second, merged with identical ones.
+    /// Records an event that a client can repeat at little cost. It is written within a second, merged with
+    /// identical ones.
     pub(super) fn count(&self, record: impl FnOnce() -> Record) {
         if let Audit(Some(log)) = self {
             let record = record();

@@ -1,5 +1,5 @@
-//! PURE: counts the events that a client can repeat at little cost until they are written: refusals, scans, and actions that
-//! have failed, were abandoned or have changed nothing.
+//! PURE: counts the events that a client can repeat at little cost until they are written: refusals, scans,
+//! and actions that have failed, were abandoned or have changed nothing.
 //!
 //! Clients can invent any number of names, so a token bucket limits the lines for each user and outcome. A
 //! flood then neither rotates old entries away quickly, nor hides the lines of other users.

@@ -6,7 +6,8 @@ use serde_json::json;
 
 use embergrid_base::types::{Error, Timestamp};
 
-/// The maximum length of a text, in characters: more than a statement, a job or a list of grants may have. It bounds invalid names.
+/// The maximum length of a text, in characters: more than a statement, a job or a list of grants may have. It
+/// bounds invalid names.
 const MAX_CHARS: usize = 64 << 10;
 const DONE: &str = "done";
 
@@ -85,7 +86,8 @@ impl Record {
         self.on.iter().chain(&self.detail).map(String::len).sum()
     }
 
-    /// The key of its rate limit: the user, the outcome, and the call of a success. It has no text that a client chooses.
+    /// The key of its rate limit: the user, the outcome, and the call of a success. It has no text that a
+    /// client chooses.
     pub(super) fn bucket(&self) -> Self {
         let (call, detail) = match self.outcome {
             DONE => (self.call, Some("others".to_owned())),
@@ -94,8 +96,8 @@ impl Record {
         Record { user: self.user.clone(), from: None, call, on: None, detail, ..*self }
     }
 
-    /// The overflow record, which aggregates the events of a bucket when there are too many to list. A scan keeps its map, so that
-    /// a flood cannot hide which map was read.
+    /// The overflow record, which aggregates the events of a bucket when there are too many to list. A scan
+    /// keeps its map, so that a flood cannot hide which map was read.
     pub(super) fn others(&self) -> Self {
         Record { on: self.on.clone().filter(|_| self.is_scan), ..self.bucket() }
     }
@@ -127,7 +129,8 @@ fn sanitized(text: &str) -> String {
     }
 }
 
-/// Replaces anything but printable ASCII. Valid names are ASCII, and other characters would take up to six bytes each.
+/// Replaces anything but printable ASCII. Valid names are ASCII, and other characters would take up to six
+/// bytes each.
 fn printable(c: char) -> char {
     if c == ' ' || c.is_ascii_graphic() { c } else { '?' }
 }

@@ -1,14 +1,15 @@
-//! Backup and restore of a running cluster. The client stores the files, and parses only the lists in `metadata.json`:
+//! Backup and restore of a running cluster. The client stores the files, and parses only the lists in
+//! `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION-PART.rows`: blocks of rows, window states, marks and watermarks, each with a 4-byte length prefix. All parts of a
-//!   partition are as of one log position;
+//! - `PARTITION-PART.rows`: blocks of rows, window states, marks and watermarks, each with a 4-byte length
+//!   prefix. All parts of a partition are as of one log position;
 //! - `metadata.json`: the definitions, the users, and the checksums of the other files.
 //!
 //! Outboxes are not saved, so a backup first waits for the events that are in the outboxes.
 //!
-//! Sources keep running. The backup has the splits that were open when it began, so a restored source misses no record; it may
-//! repeat those of a split that was opened or closed during the backup.
+//! Sources keep running. The backup has the splits that were open when it began, so a restored source misses
+//! no record; it may repeat those of a split that was opened or closed during the backup.
 
 mod read;
 mod restore;
@@ -138,7 +139,8 @@ impl Service {
         }
     }
 
-    /// Restores a backup, or one of its maps, from its files. An interrupted restore can be repeated with the same backup, or aborted.
+    /// Restores a backup, or one of its maps, from its files. An interrupted restore can be repeated with the
+    /// same backup, or aborted.
     pub async fn restore(
         &self,
         caller: &Caller,

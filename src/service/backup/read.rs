@@ -22,7 +22,8 @@ use crate::{
     replication,
 };
 
-/// A file of rows ends with the block that reaches this size. So every file can be held in memory, and stored with one request.
+/// A file of rows ends with the block that reaches this size. So every file can be held in memory, and stored
+/// with one request.
 const PART_BYTES: usize = 4 << 20;
 const SKIP_LOST: &str = "`embergrid backup --skip-lost` backs up everything else";
 /// The longest wait for the outboxes, and the pause between two polls.
@@ -74,7 +75,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Takes the definitions, and waits briefly for the events in outboxes. With `skips_lost`, lost partitions and models are left out.
+    /// Takes the definitions, and waits briefly for the events in outboxes. With `skips_lost`, lost
+    /// partitions and models are left out.
     ///
     /// # Errors
     /// `conflict` during a restore.
@@ -125,7 +127,8 @@ impl Backup {
     /// Reads the next file; none after the last, which is the metadata.
     ///
     /// # Errors
-    /// `unavailable` if a partition or a model cannot be read; `conflict` if definitions have changed since the backup began.
+    /// `unavailable` if a partition or a model cannot be read; `conflict` if definitions have changed since
+    /// the backup began.
     pub async fn next_file(&mut self) -> Result<Option<BackupFile>> {
         while !self.is_over {
             let model = self.models.pop_first();
@@ -250,8 +253,9 @@ impl Backup {
     }
 }
 
-/// Waits until the outbox of every partition that has a primary has been empty once, so that the window states have the events of all
-/// earlier writes. After a timeout the backup goes on without them: it is needed most while a part of the cluster is down.
+/// Waits until the outbox of every partition that has a primary has been empty once, so that the window
+/// states have the events of all earlier writes. After a timeout the backup goes on without them: it is
+/// needed most while a part of the cluster is down.
 async fn await_deliveries(grid: &Grid) {
     if !grid.view().has_outboxes() {
         return;

@@ -1,4 +1,5 @@
-//! Restores a backup, or one of its maps. Rows go to the partitions of their keys, so the cluster may have any size.
+//! Restores a backup, or one of its maps. Rows go to the partitions of their keys, so the cluster may have
+//! any size.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -56,7 +56,8 @@ impl Handle<ResetConnector> for Service {
 }
 
 impl Service {
-    /// Checks the grants for an action, and describes it for the audit log. Returns the caller if it would make them an author.
+    /// Checks the grants for an action, and describes it for the audit log. Returns the caller if it would
+    /// make them an author.
     pub(super) fn authorize_action(
         &self,
         cx: &mut Context,
@@ -79,7 +80,8 @@ impl Service {
         Ok(cx.caller.id().filter(|_| catalog.is_adopted_by(name, action)))
     }
 
-    /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a new position.
+    /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a
+    /// new position.
     ///
     /// # Errors
     /// `not_found` if there is none; `invalid` or `conflict` if the action does not fit it.

@@ -1,8 +1,9 @@
 //! The administration of sources and sinks.
 //!
-//! An apply first *probes* each connection, source and sink that it creates or changes, on the node that would run it, and is
-//! refused with `invalid` if one cannot work. After the commit it waits up to 15 s until they have found their first position;
-//! so do a resume and a reset. The status of a connector merges the reports of its tasks on all nodes.
+//! An apply first *probes* each connection, source and sink that it creates or changes, on the node that
+//! would run it, and is refused with `invalid` if one cannot work. After the commit it waits up to 15 s until
+//! they have found their first position; so do a resume and a reset. The status of a connector merges the
+//! reports of its tasks on all nodes.
 //!
 //! The I/O is in a crate above this one, behind [`ConnectorHost`].
 
@@ -26,11 +27,12 @@ use embergrid_node::runtime::Grid;
 
 /// The connectors of one node. It must not keep the [`Grid`] alive.
 pub trait ConnectorHost: Debug + Send + Sync {
-    /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each previewed record and warning.
+    /// Runs a probe on the connectors' threads, until the future is dropped. Returns one line for each
+    /// previewed record and warning.
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>>;
 
-    /// Sends dead letters again on the connectors' threads, until the future is dropped. If that lets a connector go on which
-    /// has no author, `adopter` becomes one.
+    /// Sends dead letters again on the connectors' threads, until the future is dropped. If that lets a
+    /// connector go on which has no author, `adopter` becomes one.
     fn retry(
         &self,
         grid: Grid,

@@ -64,7 +64,8 @@ pub(super) fn serve(grid: &Grid, net: &Net, host: Arc<dyn ConnectorHost>) {
 }
 
 impl Service {
-    /// Checks the connections, sources and sinks that `set` creates or changes. Adds warnings to the `report`, and in a dry run previews.
+    /// Checks the connections, sources and sinks that `set` creates or changes. Adds warnings to the
+    /// `report`, and in a dry run previews.
     pub(crate) async fn check_connectors(
         &self,
         caller: &Caller,
@@ -115,7 +116,8 @@ impl Service {
         // Connections come first, so that an error names the resource that has to be corrected.
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
-        // The caller is authorized only for the connectors of the set, not for all users of a changed connection.
+        // The caller is authorized only for the connectors of the set, not for all users of a changed
+        // connection.
         for applied in report.iter_mut().filter(|applied| is_connector(&applied.resource)) {
             applied.changes.extend(previews.remove(&applied.resource.name).unwrap_or_default());
         }

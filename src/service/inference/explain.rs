@@ -29,7 +29,8 @@ impl Service {
         self.grid.explain(model.clone(), rows).await
     }
 
-    /// Explains the score in a column of a stored row, by default its only one, with the revision that computed it.
+    /// Explains the score in a column of a stored row, by default its only one, with the revision that
+    /// computed it.
     pub async fn explain_row(
         &self,
         caller: &Caller,

@@ -31,13 +31,15 @@ fn select(grid: &Grid, name: &str, version: &str) -> Result<Arc<ModelVersion>> {
 }
 
 impl Service {
-    /// Selects a version for [`infer`](Self::infer): by number or alias, or the highest if `version` is empty.
+    /// Selects a version for [`infer`](Self::infer): by number or alias, or the highest if `version` is
+    /// empty.
     pub fn model_to_infer(&self, caller: &Caller, name: &str, version: &str) -> Result<Arc<ModelVersion>> {
         caller.check("GRPCInferenceService/ModelInfer", Action::Predict(unversioned(name)))?;
         select(&self.grid, name, version)
     }
 
-    /// Runs a version on the tensors that [`Inputs`] has collected. Returns all outputs, in the types of its metadata.
+    /// Runs a version on the tensors that [`Inputs`] has collected. Returns all outputs, in the types of its
+    /// metadata.
     pub async fn infer(
         &self,
         caller: &Caller,

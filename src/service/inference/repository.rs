@@ -60,7 +60,8 @@ impl Service {
         Ok(())
     }
 
-    /// Refuses a request to unload a model. Clients expect a load to undo an unload, but a removal is permanent.
+    /// Refuses a request to unload a model. Clients expect a load to undo an unload, but a removal is
+    /// permanent.
     pub fn unload_model(&self, caller: &Caller, name: &str) -> Result<Infallible> {
         caller.check("GRPCInferenceService/RepositoryModelUnload", Action::Predict(unversioned(name)))?;
         select(&self.grid, name, "")?;

@@ -1,5 +1,6 @@
-//! The row in the reply to a forwarded write whose client does not get it. The forwarding node reads only its scores, decisions and
-//! context status. A short request can make a long row, by a lookup or a patch, and the replies of a batch must fit into one message.
+//! The row in the reply to a forwarded write whose client does not get it. The forwarding node reads only its
+//! scores, decisions and context status. A short request can make a long row, by a lookup or a patch, and the
+//! replies of a batch must fit into one message.
 
 use embergrid_base::row::{CONTEXT, Kind, Scalar, Schema, with_scores};
 use embergrid_core::store::{Parts, Record};

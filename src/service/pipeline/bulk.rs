@@ -1,4 +1,5 @@
-//! Bulk execution: many operations from one request, answered in order and retried like [single](super::single) ones.
+//! Bulk execution: many operations from one request, answered in order and retried like
+//! [single](super::single) ones.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -72,7 +73,8 @@ impl BulkBuilder {
     }
 }
 
-/// Executes operations on the rows of one map, window by window. Those on equal keys take effect in their order.
+/// Executes operations on the rows of one map, window by window. Those on equal keys take effect in their
+/// order.
 pub(crate) struct Bulk {
     pub(crate) service: Service,
     pub(crate) caller: Caller,
@@ -97,7 +99,8 @@ impl Bulk {
         load: &mut Load<Done>,
         puts: &[BulkOperation],
     ) -> Vec<Result<Done>> {
-        // The partitions whose last row has failed. Their rows get no turns, for which each window would wait in vain.
+        // The partitions whose last row has failed. Their rows get no turns, for which each window would wait
+        // in vain.
         let grid = self.service.grid.clone();
         let mut down = HashSet::<PartitionId>::new();
         while let Some(mut batch) = load.next_batch(self.max_writes()) {
@@ -202,8 +205,8 @@ impl Bulk {
     }
 }
 
-/// The copies of long rows may not fit into memory together. Clears the refusals of such updates, and returns their number, if there
-/// are any, and fewer than were `tried`.
+/// The copies of long rows may not fit into memory together. Clears the refusals of such updates, and returns
+/// their number, if there are any, and fewer than were `tried`.
 fn reopen_overloaded(
     answers: &mut [SingleAnswer<'_>],
     window: &[BulkOperation],
@@ -245,7 +248,8 @@ fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window:
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
         let result = &mut batch.pipeline.answers[tag as usize].result;
         if matches!(result, None | Some(Err(Failure::Transient(_)))) {
-            // The earlier failure says that a retry is safe, which is no longer true if this attempt stays unanswered.
+            // The earlier failure says that a retry is safe, which is no longer true if this attempt stays
+            // unanswered.
             *result = None;
 
             let operation = Operation {

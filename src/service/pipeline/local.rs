@@ -66,7 +66,8 @@ struct Write {
     bytes: usize,
     map: Arc<MapView>,
     has_row: bool,
-    /// False if the client may not read. It may have been allowed to when it made the write that this one repeats.
+    /// False if the client may not read. It may have been allowed to when it made the write that this one
+    /// repeats.
     wants_old: bool,
     /// Whether the answer is for a client that may not read.
     redact: bool,
@@ -181,7 +182,8 @@ impl LocalExecutor {
         old.ok().flatten().map_or(0, |record| record.value().len())
     }
 
-    /// Reserves what a short request makes of a long stored row: a new row, its entry for the backups, and maybe an answer.
+    /// Reserves what a short request makes of a long stored row: a new row, its entry for the backups, and
+    /// maybe an answer.
     fn reserve_copies(&self, op: &Op, stored: usize) -> Result<Option<Box<Reservation>>> {
         if stored <= SHORT_ROW_BYTES {
             return Ok(None);

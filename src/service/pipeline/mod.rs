@@ -114,7 +114,8 @@ impl<S: AnswerSink> Pipeline<S> {
         self.begin_since(self.grid.mono_us())
     }
 
-    /// Begins a batch of operations that arrived at `arrived_us`. Their deadlines and durations count from then.
+    /// Begins a batch of operations that arrived at `arrived_us`. Their deadlines and durations count from
+    /// then.
     pub(super) fn begin_since(&mut self, arrived_us: u64) -> Batch<'_, S> {
         self.grid.note_client(self.session);
         Batch { pipeline: self, now_us: arrived_us }
@@ -173,7 +174,8 @@ impl<S: AnswerSink> Batch<'_, S> {
             && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
     }
 
-    /// Binds the parameters of a session's update, if the client may make it. Returns false if it has refused the operation.
+    /// Binds the parameters of a session's update, if the client may make it. Returns false if it has refused
+    /// the operation.
     #[inline(never)]
     pub(super) fn bind(&mut self, operation: &mut Operation<'_>) -> bool {
         let Pipeline { grid, permissions, view, local, answers, .. } = &mut *self.pipeline;

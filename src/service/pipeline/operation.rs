@@ -29,7 +29,8 @@ use embergrid_node::runtime::Grid;
 /// The memory that a parsed update uses per byte of its text.
 const PARSED_BYTES: usize = 16;
 
-/// A decoded operation on one row: the form in which every protocol hands it to the [pipeline](super::Pipeline).
+/// A decoded operation on one row: the form in which every protocol hands it to the
+/// [pipeline](super::Pipeline).
 #[derive(Debug)]
 pub(crate) struct Operation<'a> {
     /// Chosen by the protocol, and returned with the answer.
@@ -40,8 +41,8 @@ pub(crate) struct Operation<'a> {
     pub(crate) keyed: Option<&'a KeyedWrite>,
     pub(crate) map: MapId,
     pub(crate) key: Key,
-    /// Whether the pipeline must not add an affinity to the key. An SDK completes its keys itself, to find their partitions, and
-    /// its frame may have been sorted by them.
+    /// Whether the pipeline must not add an affinity to the key. An SDK completes its keys itself, to find
+    /// their partitions, and its frame may have been sorted by them.
     pub(crate) has_final_key: bool,
     /// The deadline, relative to now; 0 means none.
     pub(crate) deadline_ms: u32,
@@ -247,8 +248,9 @@ impl<'a> BatchEnv<'a> {
         Ok(Checked::Write { map, request })
     }
 
-    /// The retryable error for a packed row whose schema id is above all that this node knows; none for any other row.
-    /// Ids ascend over all maps, so the client may have that schema from a node with a newer catalog.
+    /// The retryable error for a packed row whose schema id is above all that this node knows; none for any
+    /// other row. Ids ascend over all maps, so the client may have that schema from a node with a newer
+    /// catalog.
     #[cold]
     fn no_schema_yet(&self, map: &MapView, row: &[u8]) -> Option<Error> {
         // Dropped maps leave gaps between ids. Bytes that are no row are mostly much further ahead.

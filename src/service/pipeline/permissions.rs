@@ -77,7 +77,8 @@ impl Permissions {
         Ok(())
     }
 
-    /// Refuses a dry run unless the client may read every map that it looks up: it could list their rows by key, without a trace.
+    /// Refuses a dry run unless the client may read every map that it looks up: it could list their rows by
+    /// key, without a trace.
     fn check_lookups(&self, grid: &Grid, view: &View, operation: &Operation<'_>) -> Result<()> {
         let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
         for lookup in map.map.enrichment.lookups() {
@@ -156,7 +157,8 @@ fn need(verb: &Verb) -> Need {
     }
 }
 
-/// Clears the request for the old row, and has the answer to a put redacted. Returns whether the operation has changed.
+/// Clears the request for the old row, and has the answer to a put redacted. Returns whether the operation
+/// has changed.
 fn withhold(verb: &mut Verb) -> bool {
     match verb {
         Verb::Put(put) => {

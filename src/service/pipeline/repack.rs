@@ -10,8 +10,8 @@ use embergrid_core::partition::{MapView, View};
 use super::{AnswerSink, Batch, Operation};
 
 impl<S: AnswerSink> Batch<'_, S> {
-    /// Adds an operation of a request that began under `opened`. Columns that were added since are missing, as in the
-    /// rows that it has stored before.
+    /// Adds an operation of a request that began under `opened`. Columns that were added since are missing,
+    /// as in the rows that it has stored before.
     pub(super) fn push_repacked(&mut self, mut operation: Operation<'_>, opened: &MapView) {
         let pipeline = &mut *self.pipeline;
         if let Verb::Put(put) = &mut operation.verb

@@ -85,8 +85,8 @@ pub(crate) async fn write_row(
     execute(grid, limits, caller, (map, key), verb, options).await?.written()
 }
 
-/// Executes one operation. Reads and keyed writes are retried when a node is unavailable, other writes only if they certainly had
-/// no effect.
+/// Executes one operation. Reads and keyed writes are retried when a node is unavailable, other writes only
+/// if they certainly had no effect.
 async fn execute(
     grid: &Grid,
     limits: Limits,
@@ -157,9 +157,9 @@ async fn attempt(
 /// Waits until the pipeline has passed on further answers.
 ///
 /// # Errors
-/// Fails if there is none for a while, and this node has lost the majority. A primary that is cut off can neither commit the
-/// writes that it has begun nor step down, so they would wait for as long as the fault lasts. A fixed timeout would not do,
-/// because a write may wait a minute for its score.
+/// Fails if there is none for a while, and this node has lost the majority. A primary that is cut off can
+/// neither commit the writes that it has begun nor step down, so they would wait for as long as the fault
+/// lasts. A fixed timeout would not do, because a write may wait a minute for its score.
 pub(super) async fn await_some_answers<S: AnswerSink>(pipeline: &mut Pipeline<S>) -> Result<()> {
     while timeout(CHECK_MAJORITY_AFTER, poll_fn(|cx| pipeline.poll_answers(cx))).await.is_err() {
         if pipeline.grid.lost_majority().is_some() {
@@ -180,7 +180,8 @@ pub(super) enum Safety {
 }
 
 impl Safety {
-    /// Replaces the hint of a keyed write that may have taken effect: an earlier attempt may have, whatever the last one says.
+    /// Replaces the hint of a keyed write that may have taken effect: an earlier attempt may have, whatever
+    /// the last one says.
     pub(super) fn advise(self, error: Error) -> Error {
         match (self, error.class) {
             (Safety::Keyed, Class::Unavailable | Class::Deadline) => {
@@ -270,7 +271,8 @@ impl<'a> SingleAnswer<'a> {
         }
     }
 
-    /// `overloaded` promises that nothing was done, so it cannot be the answer once an attempt may have taken effect.
+    /// `overloaded` promises that nothing was done, so it cannot be the answer once an attempt may have taken
+    /// effect.
     #[cold]
     #[inline(never)]
     fn track_doubt(&mut self, failure: Failure) -> Failure {

@@ -1,4 +1,5 @@
-//! Turns for the batches of maps with slow models. Windows that began together would miss their deadlines in the queue.
+//! Turns for the batches of maps with slow models. Windows that began together would miss their deadlines in
+//! the queue.
 
 use std::{
     collections::HashMap,

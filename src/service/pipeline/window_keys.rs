@@ -1,7 +1,8 @@
 //! Window keys on the wire (protocol rule 93).
 //!
-//! The hash of an entity would let a client without `read` test guesses at a withheld expression. So in a section with an
-//! expression, a message authentication code (MAC) replaces it. Equal entities keep equal keys, by which a client ranks its rows.
+//! The hash of an entity would let a client without `read` test guesses at a withheld expression. So in a
+//! section with an expression, a message authentication code (MAC) replaces it. Equal entities keep equal
+//! keys, by which a client ranks its rows.
 
 use std::cell::LazyCell;
 
@@ -22,7 +23,8 @@ pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<W
 }
 
 /// The turns of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
-/// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a turn that is not the row's.
+/// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a turn
+/// that is not the row's.
 pub(super) fn turns_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<Turn>> {
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
@@ -37,7 +39,8 @@ pub(super) fn turns_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -
     Ok(put.checked_turns()?.into_iter().filter_map(from_wire).take(most).collect())
 }
 
-/// Whether the `entity` or the `read_by` of a section is more than a column; none if the map has no such section.
+/// Whether the `entity` or the `read_by` of a section is more than a column; none if the map has no such
+/// section.
 fn has_expression(map: &MapView, number: u8) -> Option<bool> {
     Some(map.ordered_sections().find(|section| section.number == number)?.plain_columns().contains(&None))
 }

@@ -1,5 +1,5 @@
-//! Encodes the reply to a write straight from its record. The generated messages would take an allocation for each score and
-//! each text, and a pass for the length of each level.
+//! Encodes the reply to a write straight from its record. The generated messages would take an allocation for
+//! each score and each text, and a pass for the length of each level.
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_client::wire::{TAG, short_key, v1};
@@ -42,7 +42,8 @@ pub(super) struct ReplyEncoder {
 }
 
 impl ReplyEncoder {
-    /// Passes the encoded reply to `send`. `with_row` adds the row: the SDK knows it after a put, but not after an update.
+    /// Passes the encoded reply to `send`. `with_row` adds the row: the SDK knows it after a put, but not
+    /// after an update.
     pub(super) fn written(
         &mut self,
         tag: u32,

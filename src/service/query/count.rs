@@ -24,7 +24,8 @@ use embergrid_core::{
 const TRIAL_TIME: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// The number of rows of a map that satisfy a SQL condition, or of all. Each partition counts once, or the call fails.
+    /// The number of rows of a map that satisfy a SQL condition, or of all. Each partition counts once, or
+    /// the call fails.
     pub async fn count(&self, caller: &Caller, map: &Map, condition: Option<&str>) -> Result<u64> {
         caller.check("Grid/Size", Action::Read(&map.name))?;
         match condition {
@@ -46,8 +47,8 @@ impl Service {
         self.count_by_scan(caller, map, None, Some(found.id)).await
     }
 
-    /// Dry run of an update job's condition, so that it fails before the job changes any row. Rows that cannot be read within
-    /// [`TRIAL_TIME`] are left to the job.
+    /// Dry run of an update job's condition, so that it fails before the job changes any row. Rows that
+    /// cannot be read within [`TRIAL_TIME`] are left to the job.
     pub(crate) async fn try_condition(&self, caller: &Caller, map: MapId, condition: &str) -> Result<()> {
         let spec = CountSpec {
             condition: Some(condition.to_owned()),

@@ -1,7 +1,9 @@
-//! Distributed scan: reads the partitions of a query at all their nodes at once, one page or a few at a time at each.
+//! Distributed scan: reads the partitions of a query at all their nodes at once, one page or a few at a time
+//! at each.
 //!
-//! The position in a partition advances only with a page that has arrived, and is valid at every replica. So after any failure the
-//! scan continues at the partition's present primary, and no row is repeated or omitted (protocol rule 84).
+//! The position in a partition advances only with a page that has arrived, and is valid at every replica. So
+//! after any failure the scan continues at the partition's present primary, and no row is repeated or omitted
+//! (protocol rule 84).
 
 use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
 
@@ -25,7 +27,8 @@ use embergrid_node::{
 
 /// The memory of a query without pages: its tasks, its positions and a usual plan.
 const BASE_BYTES: usize = 32 << 10;
-/// The pages of a query beside those being read: one waits for the client, and one is merged or waits behind it.
+/// The pages of a query beside those being read: one waits for the client, and one is merged or waits behind
+/// it.
 const WAITING_PAGES: usize = 2;
 
 /// The longest wait of a streaming query for memory. The budget evicts stalled clients in half this time.
@@ -126,7 +129,8 @@ impl<S: Scanner> DistributedScan<S> {
         self.open.running.clone()
     }
 
-    /// Returns the next page, or `None` at the end or if no rows are wanted. A page may be empty, or have more rows than are wanted.
+    /// Returns the next page, or `None` at the end or if no rows are wanted. A page may be empty, or have
+    /// more rows than are wanted.
     pub(super) async fn next(&mut self, rows_wanted: u64) -> Result<Option<S::Page>> {
         self.set_working(true);
         let page = self.running().unless_cancelled(self.next_page(rows_wanted)).await?;
@@ -166,7 +170,8 @@ impl<S: Scanner> DistributedScan<S> {
                 () = self.grid.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => continue,
                 else => return Ok(None),
             };
-            // A long row makes a page longer than was asked for. The next pages are expected to be like this one.
+            // A long row makes a page longer than was asked for. The next pages are expected to be like this
+            // one.
             let bytes = read.answer.as_ref().map_or(0, |(page, _)| S::bytes(page));
             match self.reserve_pages((WAITING_PAGES + self.reads.len()) * bytes) {
                 Err(error) if error.is_transient() && self.is_streaming => {
@@ -182,7 +187,8 @@ impl<S: Scanner> DistributedScan<S> {
         }
     }
 
-    /// Waits until the refused reservation succeeds. The unreserved pages are dropped, and read again afterwards.
+    /// Waits until the refused reservation succeeds. The unreserved pages are dropped, and read again
+    /// afterwards.
     async fn wait_for_memory(&mut self, refused: Read<S::Page>) -> Result<()> {
         self.discard(refused);
         while let Some(read) = self.reads.join_next().await {
@@ -207,8 +213,8 @@ impl<S: Scanner> DistributedScan<S> {
         self.queued.entry(node).or_default().extend(partitions);
     }
 
-    /// Divides the waiting partitions of each node among the reads that may still start there. Returns a read that is
-    /// done at once: a lookup at this node needs no task.
+    /// Divides the waiting partitions of each node among the reads that may still start there. Returns a read
+    /// that is done at once: a lookup at this node needs no task.
     fn start_reads(&mut self, rows: u64) -> Result<Option<Read<S::Page>>> {
         for (node, partitions) in self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())? {
             // Retries come first, as their time is limited.
@@ -243,7 +249,8 @@ impl<S: Scanner> DistributedScan<S> {
         Ok(None)
     }
 
-    /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they gain nothing from several.
+    /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they
+    /// gain nothing from several.
     fn max_reads(&self) -> usize {
         match (self.scan.access.is_keyed(), self.scan.scanner.is_blocking()) {
             (false, true) => self.open.parallel_reads().min(self.grid.parallelism()),

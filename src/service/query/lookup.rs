@@ -1,7 +1,8 @@
 //! The lookups of a statement: rows whose columns become its parameters.
 //!
-//! The primary of a row copies only the columns that the statement uses, and no more bytes than the statement has reserved. If
-//! the values are longer, it answers with their size. The statement then reserves that much, and asks again.
+//! The primary of a row copies only the columns that the statement uses, and no more bytes than the statement
+//! has reserved. If the values are longer, it answers with their size. The statement then reserves that much,
+//! and asks again.
 
 use std::collections::BTreeSet;
 
@@ -24,9 +25,11 @@ use embergrid_node::{budget::Reservation, runtime::Grid};
 
 /// The most lookups of a statement.
 const MAX_LOOKUPS: usize = 16;
-/// The bytes of values that the first request for a row allows. That is enough for an embedding of 1,536 floats.
+/// The bytes of values that the first request for a row allows. That is enough for an embedding of 1,536
+/// floats.
 const SHORT_VALUES_BYTES: usize = 8 << 10;
-/// A value exists twice: in a message and as a parameter, and later as a parameter and as a constant of the plan.
+/// A value exists twice: in a message and as a parameter, and later as a parameter and as a constant of the
+/// plan.
 const COPIES: usize = 2;
 /// The name under which the value of a map without columns is looked up.
 const PLAIN_VALUE: &str = "this";
@@ -111,8 +114,8 @@ struct LookedUp {
 }
 
 impl Service {
-    /// Adds the parameters `NAME_COLUMN` of each lookup, as far as they are among the `used` ones. Their bytes are taken from
-    /// `memory`.
+    /// Adds the parameters `NAME_COLUMN` of each lookup, as far as they are among the `used` ones. Their
+    /// bytes are taken from `memory`.
     pub(super) async fn with_lookups(
         &self,
         caller: &Caller,
@@ -147,7 +150,8 @@ impl Service {
         }
         parameters.check().map_err(|error| error.hint("use fewer or shorter columns of the lookups"))?;
 
-        // A statement with a misspelt placeholder does not compile. Its error suggests a name, which may be an unused one.
+        // A statement with a misspelt placeholder does not compile. Its error suggests a name, which may be
+        // an unused one.
         if used.iter().any(|name| parameters.get(name).is_none()) {
             for name in unused {
                 parameters.insert(name, Parameter::Null);

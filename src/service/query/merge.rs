@@ -28,13 +28,15 @@ use embergrid_core::{
     query::{Batch, Merger},
 };
 
-/// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need the memory.
+/// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need
+/// the memory.
 const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// Runs a scan until its first rows are known. Returns those, and the others.
 ///
-/// A lookup runs in the caller's future, and is usually complete then. Any other scan, and the rest of a long lookup, gets a task
-/// that works at most two batches ahead of the stream, and ends when the stream is dropped.
+/// A lookup runs in the caller's future, and is usually complete then. Any other scan, and the rest of a long
+/// lookup, gets a task that works at most two batches ahead of the stream, and ends when the stream is
+/// dropped.
 pub(super) async fn start(
     service: &Service,
     caller: &Caller,
@@ -139,7 +141,8 @@ impl Merge {
         self.merger.as_ref().ok_or_else(fault)
     }
 
-    /// Lets the merger work on about `bytes`, on another thread if they are many, and accounts for its memory.
+    /// Lets the merger work on about `bytes`, on another thread if they are many, and accounts for its
+    /// memory.
     async fn step(
         &mut self,
         bytes: usize,
@@ -151,8 +154,8 @@ impl Merge {
         batch
     }
 
-    /// Frees the merger, which takes long with millions of groups. An error waits for it, so that the client's next query finds
-    /// the memory.
+    /// Frees the merger, which takes long with millions of groups. An error waits for it, so that the
+    /// client's next query finds the memory.
     async fn free(&mut self) -> Result<()> {
         let Some(large) = self.merger.take_if(|merger| merger.bytes() > INLINE_BYTES) else { return Ok(()) };
         spawn_blocking(move || drop(large))

@@ -1,7 +1,7 @@
 //! Queries: a `SELECT`, the stored rows that satisfy a condition, or their number.
 //!
-//! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the rows into the page there.
-//! The next pages are read when the last has been taken.
+//! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the
+//! rows into the page there. The next pages are read when the last has been taken.
 
 mod control;
 mod count;
@@ -95,13 +95,14 @@ impl Service {
     /// Streams pages of rows, in no order. One page is read ahead of the stream; the result is no snapshot.
     ///
     /// # Errors
-    /// `invalid` if the condition does not compile. The stream ends with an error if a partition is lost, memory or
-    /// time runs out, the caller's token is revoked, or the node shuts down.
+    /// `invalid` if the condition does not compile. The stream ends with an error if a partition is lost,
+    /// memory or time runs out, the caller's token is revoked, or the node shuts down.
     pub fn query(&self, caller: &Caller, query: Query) -> Result<BoxStream<'static, Result<v1::QueryReply>>> {
         self.stream_rows(caller, "Grid/Query", query)
     }
 
-    /// Like [`query`](Self::query), for a client that removes the rows by their keys. The audit log has no other trace of that.
+    /// Like [`query`](Self::query), for a client that removes the rows by their keys. The audit log has no
+    /// other trace of that.
     pub async fn query_for_removal(
         &self,
         caller: &Caller,

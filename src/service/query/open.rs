@@ -9,11 +9,13 @@ use super::{
     slow::{Stopwatch, log_if_slow},
 };
 
-/// The approximate total size of all pages. Each query has pages in flight to a client that may never read them.
+/// The approximate total size of all pages. Each query has pages in flight to a client that may never read
+/// them.
 const MAX_BYTES: usize = 64 << 20;
 /// The maximum size of a page for the client.
 const MAX_PAGE_BYTES: usize = 256 << 10;
-/// The maximum size of a page of groups or sorted rows. The more groups it holds, the less often each is sent.
+/// The maximum size of a page of groups or sorted rows. The more groups it holds, the less often each is
+/// sent.
 const MAX_BLOCKING_PAGE_BYTES: usize = 1 << 20;
 /// The minimum page size. A call uses this much memory even without a page.
 const MIN_PAGE_BYTES: usize = 8 << 10;
@@ -26,7 +28,8 @@ const MAX_PARALLEL_READS: usize = 4;
 pub(super) struct OpenQueries(Arc<Mutex<BTreeMap<QueryId, Arc<Running>>>>);
 
 impl OpenQueries {
-    /// Registers a new query. The pages of all take about `max_bytes` at most. It is logged if it works for `slow_ms`.
+    /// Registers a new query. The pages of all take about `max_bytes` at most. It is logged if it works for
+    /// `slow_ms`.
     pub(super) fn begin(&self, subject: Subject, max_bytes: usize, slow_ms: u32) -> OpenQuery {
         let running = Arc::new(Running::new(subject));
         self.0.lock().insert(running.id, running.clone());
@@ -74,8 +77,8 @@ impl OpenQuery {
         self.total_bytes / self.count()
     }
 
-    /// The number of pages that it may read at a node at a time. It falls to one as more queries are open: those use the other cores,
-    /// and each read takes a page of memory and a stream to the node.
+    /// The number of pages that it may read at a node at a time. It falls to one as more queries are open:
+    /// those use the other cores, and each read takes a page of memory and a stream to the node.
     pub(super) fn parallel_reads(&self) -> usize {
         (2 * MAX_PARALLEL_READS / self.count()).clamp(1, MAX_PARALLEL_READS)
     }

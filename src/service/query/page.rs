@@ -1,4 +1,5 @@
-//! Reads pages from the partitions that this node leads, for local and remote queries. A scan runs on a blocking thread.
+//! Reads pages from the partitions that this node leads, for local and remote queries. A scan runs on a
+//! blocking thread.
 
 use std::{
     mem,
@@ -26,7 +27,8 @@ use embergrid_node::{
     runtime::Grid,
 };
 
-/// The most turns for one page. Only between pages does a query make way for others, or notice that its client has gone.
+/// The most turns for one page. Only between pages does a query make way for others, or notice that its
+/// client has gone.
 const PAGE_TURNS: usize = 10;
 /// The cost of opening a cursor, in steps: once, and for each row.
 const OPEN_STEPS: u64 = 100;
@@ -97,7 +99,8 @@ pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
         let scans = scans.clone();
         async move {
             let grid = grid?;
-            // The parameters, such as looked-up values, exist twice while the page is read: in the request and in the plan.
+            // The parameters, such as looked-up values, exist twice while the page is read: in the request
+            // and in the plan.
             let memory =
                 grid.budget().reservation(Owner::Queries, Tenant::ANONYMOUS).with_allowance(FREE_BYTES);
             memory.take(2 * S::compile_bytes(&request.spec))?;
@@ -135,7 +138,8 @@ pub(super) async fn read<S: Scanner>(
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// Runs up to [`PAGE_TURNS`] turns of `work` on a blocking thread. `work` gets the steps of a turn, and returns whether it is done.
+/// Runs up to [`PAGE_TURNS`] turns of `work` on a blocking thread. `work` gets the steps of a turn, and
+/// returns whether it is done.
 pub(super) async fn in_turns<T: Send + 'static>(
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
@@ -145,7 +149,8 @@ pub(super) async fn in_turns<T: Send + 'static>(
             if work(&mut state, TURN_STEPS)? {
                 break;
             }
-            // Scans may occupy all cores, and the threads that serve requests must not wait for a whole time slice.
+            // Scans may occupy all cores, and the threads that serve requests must not wait for a whole time
+            // slice.
             thread::yield_now();
         }
         Ok(state)

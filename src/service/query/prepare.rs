@@ -1,4 +1,5 @@
-//! Prepares a `SELECT` at the node that was asked: reads its lookups, resolves its models, and runs those that read no column.
+//! Prepares a `SELECT` at the node that was asked: reads its lookups, resolves its models, and runs those
+//! that read no column.
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
@@ -32,7 +33,8 @@ pub(super) enum PreparedSelect {
     Scan(Arc<MapView>, CompiledScan<SelectScanner>),
 }
 
-/// A `SELECT` between the stages of its compilation. It owns all that it reads, so that another thread can compile it.
+/// A `SELECT` between the stages of its compilation. It owns all that it reads, so that another thread can
+/// compile it.
 struct Compilation {
     grid: Grid,
     caller: Caller,
@@ -95,8 +97,8 @@ impl PreparedSelect {
 
 /// The parameters that a statement may read from its lookups.
 ///
-/// `predict` also reads a parameter without a placeholder, if a feature of its model has that name. The name of the model
-/// may itself be a looked-up value, so the features of all models count.
+/// `predict` also reads a parameter without a placeholder, if a feature of its model has that name. The name
+/// of the model may itself be a looked-up value, so the features of all models count.
 fn used_parameters(parsed: &ParsedSelect, lookups: &[RowLookup], catalog: &Catalog) -> BTreeSet<String> {
     if lookups.is_empty() {
         return BTreeSet::new();

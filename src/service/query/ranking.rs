@@ -1,7 +1,8 @@
-//! The limit on the work of models before the client gets its first row: for all rows if a query sorts or groups, and else for
-//! those that `OFFSET` skips.
+//! The limit on the work of models before the client gets its first row: for all rows if a query sorts or
+//! groups, and else for those that `OFFSET` skips.
 //!
-//! A short ranking pays nothing for it. Once one has run for a while, its candidates are counted, which gives its whole cost.
+//! A short ranking pays nothing for it. Once one has run for a while, its candidates are counted, which gives
+//! its whole cost.
 
 use std::sync::Arc;
 

@@ -95,7 +95,8 @@ impl Running {
         self.cancelled.cancel();
     }
 
-    /// Runs `work` until the query is cancelled. That error is not transient, so no client repeats the query by itself.
+    /// Runs `work` until the query is cancelled. That error is not transient, so no client repeats the query
+    /// by itself.
     pub(super) async fn unless_cancelled<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::select! {
             biased;
@@ -108,7 +109,8 @@ impl Running {
         }
     }
 
-    /// Describes the query, without its literals. The name of the node is left for the node that collects the descriptions.
+    /// Describes the query, without its literals. The name of the node is left for the node that collects the
+    /// descriptions.
     pub(super) fn describe(&self) -> RunningQuery {
         let Subject { user, map, kind, text, partitions } = &self.subject;
         let masked = if text.trim().is_empty() { String::new() } else { mask_literals(text) };

@@ -73,7 +73,8 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
 /// A complete page.
 pub(super) struct Finished<P> {
     pub(super) page: P,
-    /// The key of the page's last row, if later rows that it was offered did not fit. The scan reads those again.
+    /// The key of the page's last row, if later rows that it was offered did not fit. The scan reads those
+    /// again.
     pub(super) truncated_after: Option<Key>,
 }
 

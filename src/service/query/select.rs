@@ -1,4 +1,5 @@
-//! The scan of a `SELECT`. With `predict`, a page collects its rows first, and scores them together before it leaves the node.
+//! The scan of a `SELECT`. With `predict`, a page collects its rows first, and scores them together before it
+//! leaves the node.
 
 use std::{
     collections::VecDeque,
@@ -25,9 +26,11 @@ use embergrid_core::{
 };
 use embergrid_node::runtime::Grid;
 
-/// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be preempted.
+/// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be
+/// preempted.
 const RUN_US: u64 = 20_000;
-/// The size at which a page of scored rows is truncated, so that it fits one message. The other rows are scored again.
+/// The size at which a page of scored rows is truncated, so that it fits one message. The other rows are
+/// scored again.
 const MAX_SCORED_PAGE_BYTES: usize = 1 << 20;
 
 /// The description from which every node compiles the same plan.
@@ -42,7 +45,8 @@ pub(super) struct SelectSpec {
 pub(super) struct SelectScanner {
     pub(super) plan: Arc<Plan>,
     models: Vec<PinnedModel>,
-    /// The most rows that a page scores; none without predictors. It follows the cost of the models, once they are loaded.
+    /// The most rows that a page scores; none without predictors. It follows the cost of the models, once
+    /// they are loaded.
     max_candidates: Option<AtomicUsize>,
 }
 

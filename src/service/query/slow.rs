@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::running::Running;
 
-/// Measures the time that a query works, without the time that its rows wait for the client. `now` is the query's age.
+/// Measures the time that a query works, without the time that its rows wait for the client. `now` is the
+/// query's age.
 #[derive(Debug)]
 pub(super) struct Stopwatch {
     /// The time before the last pause.

@@ -85,21 +85,23 @@ impl Prepared {
 }
 
 impl Service {
-    /// Runs a statement until its first rows are known. A `SELECT` needs `read` on its map and those of its lookups, and `predict`
-    /// on its models. The result is no snapshot, but each row that exists throughout counts once.
+    /// Runs a statement until its first rows are known. A `SELECT` needs `read` on its map and those of its
+    /// lookups, and `predict` on its models. The result is no snapshot, but each row that exists throughout
+    /// counts once.
     ///
     /// # Errors
-    /// `invalid` if the statement does not compile, an expression or a model fails on a row, or the query needs too much memory
-    /// or time of models; `not_found` without the map, a model, or the row of a lookup; `overloaded` if other queries hold the
-    /// memory; `unavailable` if a partition is lost; `deadline` at the time limit. The stream may end with these too, and when the
-    /// caller's token is revoked or the node shuts down.
+    /// `invalid` if the statement does not compile, an expression or a model fails on a row, or the query
+    /// needs too much memory or time of models; `not_found` without the map, a model, or the row of a lookup;
+    /// `overloaded` if other queries hold the memory; `unavailable` if a partition is lost; `deadline` at the
+    /// time limit. The stream may end with these too, and when the caller's token is revoked or the node
+    /// shuts down.
     pub async fn sql(&self, caller: &Caller, query: SqlQuery) -> Result<SqlResult> {
         let statement = self.parse_sql(caller, &query)?;
         self.run_sql(caller, self.prepare_sql(caller, &statement, query).await?).await
     }
 
-    /// Like [`sql`](Self::sql), but `None` unless the statement reads its rows by their keys or by an index, or reads none. Then
-    /// it has scanned nothing.
+    /// Like [`sql`](Self::sql), but `None` unless the statement reads its rows by their keys or by an index,
+    /// or reads none. Then it has scanned nothing.
     pub async fn sql_if_short(&self, caller: &Caller, query: SqlQuery) -> Result<Option<SqlResult>> {
         let statement = self.parse_sql(caller, &query)?;
         // Known before the lookups and the models have run.
@@ -116,7 +118,8 @@ impl Service {
         self.run_sql(caller, prepared).await.map(Some)
     }
 
-    /// The columns that [`sql`](Self::sql) would return. It makes the same checks, and reads only the rows of the lookups.
+    /// The columns that [`sql`](Self::sql) would return. It makes the same checks, and reads only the rows of
+    /// the lookups.
     pub async fn sql_columns(&self, caller: &Caller, query: SqlQuery) -> Result<Vec<Column>> {
         let statement = self.parse_sql(caller, &query)?;
         self.prepare_sql(caller, &statement, query).await.map(|prepared| prepared.columns())
@@ -173,7 +176,8 @@ impl Service {
         })
     }
 
-    /// The map of a lookup. The grant is checked first, so that a caller without it does not learn whether the map exists.
+    /// The map of a lookup. The grant is checked first, so that a caller without it does not learn whether
+    /// the map exists.
     ///
     /// # Errors
     /// `denied` without the grant `read`; `not_found` without the map.

@@ -16,7 +16,8 @@ const MAX_TEXT_BYTES: usize = 4 << 10;
 #[derive(Clone, Default)]
 pub(super) struct StatementCache(Arc<Mutex<Generations>>);
 
-/// Approximate LRU: when the young generation is full, the old one is dropped with all that was not used again.
+/// Approximate LRU: when the young generation is full, the old one is dropped with all that was not used
+/// again.
 #[derive(Default)]
 struct Generations {
     young: HashMap<String, Arc<Statement>>,

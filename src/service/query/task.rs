@@ -1,5 +1,5 @@
-//! The task of a query, and its time limit. A stream that its client does not read is never polled, so only a task can free
-//! the query's memory in time.
+//! The task of a query, and its time limit. A stream that its client does not read is never polled, so only a
+//! task can free the query's memory in time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,8 +19,9 @@ pub(super) struct QueryClient<T> {
 }
 
 impl<T> QueryClient<T> {
-    /// Runs `work` until it ends, the client hangs up or loses its access, the query is cancelled, or the time is over. It returns
-    /// only when the last page has been taken, so that the query's reservation covers that too.
+    /// Runs `work` until it ends, the client hangs up or loses its access, the query is cancelled, or the
+    /// time is over. It returns only when the last page has been taken, so that the query's reservation
+    /// covers that too.
     pub(super) async fn serve(
         &self,
         query: Arc<Running>,

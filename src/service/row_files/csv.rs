@@ -73,7 +73,8 @@ impl Lines {
         Ok(key)
     }
 
-    /// Refuses a key that is a marker of `--null`. Any other common marker is a valid key, but only once: `NA` is Namibia.
+    /// Refuses a key that is a marker of `--null`. Any other common marker is a valid key, but only once:
+    /// `NA` is Namibia.
     fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
         let text = cell.text.trim();
         let column = &self.shape.key;
@@ -135,8 +136,8 @@ impl Lines {
     }
 }
 
-/// Whether the first line for a map without columns is a key, since no column is named like `4711`, `c-17` or `a@b.c`. But `0` is
-/// the header that pandas gives an unnamed column.
+/// Whether the first line for a map without columns is a key, since no column is named like `4711`, `c-17` or
+/// `a@b.c`. But `0` is the header that pandas gives an unnamed column.
 fn is_bare_key(first_line: &[String], shape: &Shape) -> bool {
     let [text] = first_line else { return false };
     let has_number =
@@ -247,7 +248,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Fails if the header lacks a required column or a model input, so that this is not reported for every line.
+    /// Fails if the header lacks a required column or a model input, so that this is not reported for every
+    /// line.
     fn nothing_missing(&self, shape: &Shape) -> Result<()> {
         let schema = &shape.schema;
         let given = |column: usize| {

@@ -35,9 +35,11 @@ pub struct Dialect {
     pub verbatim: Vec<String>,
     /// The time zone of times without an offset, such as `Europe/Paris`.
     pub timezone: Option<String>,
-    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns`. The default is `ms`, where that is plausible.
+    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns`. The default is `ms`, where that
+    /// is plausible.
     pub time_unit: Option<TimeUnit>,
-    /// The file's encoding, such as `windows-1252`. The default is UTF-8, or UTF-16 after its byte order mark.
+    /// The file's encoding, such as `windows-1252`. The default is UTF-8, or UTF-16 after its byte order
+    /// mark.
     pub encoding: Option<String>,
 }
 
@@ -101,8 +103,8 @@ impl Cells {
         if is_null { "" } else { cell.text }
     }
 
-    /// Normalizes a cell for a column of type `kind`: a number gets a decimal point, a time gets its offset, and a null
-    /// marker becomes empty. Fails for an ambiguous number or time.
+    /// Normalizes a cell for a column of type `kind`: a number gets a decimal point, a time gets its offset,
+    /// and a null marker becomes empty. Fails for an ambiguous number or time.
     pub fn read<'c>(&self, cell: &'c str, kind: Kind) -> Result<Cow<'c, str>> {
         // Seconds with a fraction, as `1709251198,25`.
         let is_epoch = kind == Kind::Timestamp && cell.contains(self.decimal) && !cell.contains(':');

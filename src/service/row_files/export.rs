@@ -1,7 +1,8 @@
-//! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind each binding's scores.
+//! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind
+//! each binding's scores.
 //!
-//! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is loaded, `""` is an
-//! empty string and not null, and the columns that only the grid writes are skipped.
+//! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is
+//! loaded, `""` is an empty string and not null, and the columns that only the grid writes are skipped.
 
 use std::{iter, sync::Arc};
 
@@ -67,8 +68,8 @@ impl Exporter {
         }
     }
 
-    /// Adds a row. Returns its line, in which floats are the shortest decimals that read back as the same bits; for Parquet, the
-    /// row group that it completes, if any.
+    /// Adds a row. Returns its line, in which floats are the shortest decimals that read back as the same
+    /// bits; for Parquet, the row group that it completes, if any.
     pub fn push(&mut self, key: &Key, row: &Row) -> Result<Vec<u8>> {
         let stored = row.columns()?;
         let affinity = key.affinity().map(affinity_text);

@@ -165,7 +165,8 @@ fn set_len(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()>
     builder.set(at, len.map_or(Scalar::Null, |len| Scalar::I64(len as i64)))
 }
 
-/// Sets a column that has the type of the model's input. It takes the values that a binding would cast to that type.
+/// Sets a column that has the type of the model's input. It takes the values that a binding would cast to
+/// that type.
 fn set(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
     let is_text = builder.schema().columns()[at].kind == Kind::Str;
     let scalar = match value {

@@ -35,7 +35,8 @@ pub(super) fn take_announced(head: &mut Vec<u8>) -> Option<u8> {
     Some(delimiter)
 }
 
-/// Detects the delimiter outside of quotes in the header. Of several candidates, exactly one must occur as often in the first row.
+/// Detects the delimiter outside of quotes in the header. Of several candidates, exactly one must occur as
+/// often in the first row.
 pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
     let mut is_quoted = false;
     let unquoted: Vec<u8> = head

@@ -41,7 +41,8 @@ impl Lines {
         }
     }
 
-    /// Reads the line twice: the member that marks an export decides which columns are skipped, and may come last.
+    /// Reads the line twice: the member that marks an export decides which columns are skipped, and may come
+    /// last.
     fn line(&mut self) -> Parsed {
         let text = without_bom(&self.text);
         self.members =

@@ -8,8 +8,8 @@ use embergrid_base::{
     types::{Error, Result},
 };
 
-/// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The shape has the
-/// [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
+/// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The
+/// shape has the [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
 pub fn read_patches(
     source: Source<'static>,
     format: Format,

@@ -221,8 +221,9 @@ impl RecordParser {
     }
 }
 
-/// Tracks whether a quote `is_open` through the next bytes of a quoted cell. False if text follows the closing quote, which
-/// RFC 4180 forbids and the parser would take: the lines between two stray quotes would become one cell.
+/// Tracks whether a quote `is_open` through the next bytes of a quoted cell. False if text follows the
+/// closing quote, which RFC 4180 forbids and the parser would take: the lines between two stray quotes would
+/// become one cell.
 fn follow_quotes(bytes: &[u8], delimiter: u8, is_open: &mut bool) -> bool {
     bytes.iter().all(|byte| {
         *is_open ^= *byte == b'"';

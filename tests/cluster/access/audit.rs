@@ -19,7 +19,8 @@ use crate::{
 async fn an_act_whose_client_hangs_up_is_noted() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
-    // The client hangs up ever later: before the call is sent, while it is decided, and at last not at all, on any machine.
+    // The client hangs up ever later: before the call is sent, while it is decided, and at last not at all,
+    // on any machine.
     let mut patience = Duration::from_micros(100);
     loop {
         let name = format!("map-{}", patience.as_micros());

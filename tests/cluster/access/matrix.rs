@@ -1,4 +1,5 @@
-//! The access matrix: every gRPC call and HTTP route, by every kind of user. `calls.rs` has the administrative calls.
+//! The access matrix: every gRPC call and HTTP route, by every kind of user. `calls.rs` has the
+//! administrative calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +33,8 @@ pub(super) async fn calls(address: &str, call: &str, token: Option<&AccessToken>
     grpc != Some(refused)
 }
 
-/// Every gRPC call, with a message that is about [`MAP`] and [`MODEL`] and changes as little as can be; and the roles that may
-/// make it beside the administrator. `users` stands for all that have a token.
+/// Every gRPC call, with a message that is about [`MAP`] and [`MODEL`] and changes as little as can be; and
+/// the roles that may make it beside the administrator. `users` stands for all that have a token.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let map = || MAP.to_owned();
     let model = || MODEL.to_owned();
@@ -181,7 +182,8 @@ fn routes() -> Vec<(String, String)> {
     rows.collect()
 }
 
-/// Creates the map, the model, the binding and a job, and returns the token of each role. A role's user has its name.
+/// Creates the map, the model, the binding and a job, and returns the token of each role. A role's user has
+/// its name.
 pub(super) async fn roles(guarded: &Guarded) -> BTreeMap<&'static str, Option<AccessToken>> {
     let client = guarded.client(&admin()).await;
     screening(&client).await;

@@ -77,7 +77,8 @@ fn with_copies() -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn added_copies_equal_what_one_writer_was_served() {
     let (_cluster, client, payments) = start().await;
-    // Single puts of one event time, in no order of their keys; then a late one, a batch, and a label that is dated back.
+    // Single puts of one event time, in no order of their keys; then a late one, a batch, and a label that is
+    // dated back.
     for id in [35, 5, 70, 0, 40, 105] {
         let mut row = payments.row(id);
         row["time"] = json!(payments.time(100).to_string());

@@ -1,5 +1,5 @@
-//! Context, labels and computed columns, and the fixture that their tests share. Deadlines are so long that no read is
-//! missed on a slow machine.
+//! Context, labels and computed columns, and the fixture that their tests share. Deadlines are so long that
+//! no read is missed on a slow machine.
 
 mod backfill;
 mod bursts;
@@ -137,7 +137,8 @@ impl Payments {
         number(&self.map.get_features_of("merchant", merchant, None).await.unwrap(), name)
     }
 
-    /// Checks a count of a merchant once it is high enough: a reply does not wait for deliveries if its primary steps down.
+    /// Checks a count of a merchant once it is high enough: a reply does not wait for deliveries if its
+    /// primary steps down.
     async fn check_count(&self, merchant: i64, name: &str, expected: i64) {
         soon(async {
             while self.feature(merchant, name).await < Some(expected) {

@@ -1,6 +1,6 @@
-//! "A request takes effect at most once, however often it is retried", and none that was acknowledged is lost: lists to which
-//! each element is appended once, where the list is. A caller waits for its answer before its next one, so its elements are
-//! in its order.
+//! "A request takes effect at most once, however often it is retried", and none that was acknowledged is
+//! lost: lists to which each element is appended once, where the list is. A caller waits for its answer
+//! before its next one, so its elements are in its order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +88,8 @@ impl Appends {
     }
 }
 
-/// A list that was found like that, where these elements were appended; true are those that were acknowledged.
+/// A list that was found like that, where these elements were appended; true are those that were
+/// acknowledged.
 pub(super) fn judge(list: i64, asked: &BTreeMap<u64, bool>, found: &[u64], judgement: &mut Judgement) {
     let mut times: BTreeMap<u64, u64> = BTreeMap::new();
     found.iter().for_each(|element| *times.entry(*element).or_default() += 1);
@@ -109,8 +110,8 @@ pub(super) fn judge(list: i64, asked: &BTreeMap<u64, bool>, found: &[u64], judge
     }
 }
 
-/// Two elements of one caller, the second of which was appended first. Of acknowledged ones: what nobody answered for may be
-/// appended later.
+/// Two elements of one caller, the second of which was appended first. Of acknowledged ones: what nobody
+/// answered for may be appended later.
 fn out_of_order(mut found: impl Iterator<Item = u64>) -> Option<(u64, u64)> {
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     found.find_map(|element| {

@@ -1,5 +1,5 @@
-//! Many rows that the cluster holds, and callers that overwrite them: the measure of what is left of the throughput while rows
-//! move.
+//! Many rows that the cluster holds, and callers that overwrite them: the measure of what is left of the
+//! throughput while rows move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -65,8 +65,8 @@ impl Ballast {
         Ok(Self { shared, callers: overwriting })
     }
 
-    /// From now on so many rows a second are overwritten, or as many as the callers are answered. Nobody makes up for what was
-    /// not done in time.
+    /// From now on so many rows a second are overwritten, or as many as the callers are answered. Nobody
+    /// makes up for what was not done in time.
     pub(crate) fn pace(&self, per_s: f64) {
         let every_us = self.shared.callers as f64 * 1e6 / per_s.max(1.0);
         self.shared.every_us.store(every_us as u64, Relaxed);

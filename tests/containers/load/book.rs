@@ -48,7 +48,8 @@ impl Book {
         self.stopped.load(Relaxed)
     }
 
-    /// A caller rests, from an answer to its next operation. Without rest callers would take CPU time from the nodes.
+    /// A caller rests, from an answer to its next operation. Without rest callers would take CPU time from
+    /// the nodes.
     pub(super) async fn rest(&self, usual: Duration) {
         tokio::time::sleep(usual * self.leisure).await;
     }
@@ -72,7 +73,8 @@ impl Book {
         self.count(kind, false)
     }
 
-    /// The same of a client that asks one node and does not retry: a refusal there tells of the node, and not of the cluster.
+    /// The same of a client that asks one node and does not retry: a refusal there tells of the node, and not
+    /// of the cluster.
     pub(super) fn note_alone<T>(&self, kind: Kind, answer: &Result<T>) -> bool {
         self.count(kind, answer.is_ok())
     }
@@ -115,8 +117,8 @@ pub(super) enum Kind {
     Conditional,
 }
 
-/// Whether the row had another version than was asked for: an answer as good as any. (A request that is refused because it was
-/// answered before is a conflict, too.)
+/// Whether the row had another version than was asked for: an answer as good as any. (A request that is
+/// refused because it was answered before is a conflict, too.)
 fn is_unmet(error: &Error) -> bool {
     let is_about_the_row =
         ["the row has version", "there is no row"].iter().any(|start| error.message.starts_with(start));

@@ -45,7 +45,8 @@ impl Brim {
         .await
     }
 
-    /// Writes one batch of new rows; how many were acknowledged. A refusal for any reason but memory is a fault.
+    /// Writes one batch of new rows; how many were acknowledged. A refusal for any reason but memory is a
+    /// fault.
     pub(crate) async fn write(&self) -> Result<usize> {
         let first = self.next.fetch_add(BATCH, Relaxed);
         let keys = first..first + BATCH;

@@ -1,5 +1,5 @@
-//! "A request takes effect at most once, however often it is retried": counters that are raised where they are come to what
-//! their clients were told, and no two clients were told the same.
+//! "A request takes effect at most once, however often it is retried": counters that are raised where they
+//! are come to what their clients were told, and no two clients were told the same.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! "A subscription sees every committed change of a partition once, in order, across failover and reconnect", while "its token
-//! is within retention; else an explicit overrun, then a fresh snapshot": what was acknowledged was told, and of no key the
-//! same version twice, or an earlier one.
+//! "A subscription sees every committed change of a partition once, in order, across failover and reconnect",
+//! while "its token is within retention; else an explicit overrun, then a fresh snapshot": what was
+//! acknowledged was told, and of no key the same version twice, or an earlier one.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! The oracles are shown histories that must not be, and some that may: one that finds nothing ever would say nothing.
+//! The oracles are shown histories that must not be, and some that may: one that finds nothing ever would say
+//! nothing.
 
 use std::collections::BTreeMap;
 

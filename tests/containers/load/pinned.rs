@@ -1,5 +1,5 @@
-//! Clients that speak with one node and no other, whatever becomes of it: who is cut off with it sees what it still answers.
-//! They share the registers, so that what they were told has to fit into everybody's order.
+//! Clients that speak with one node and no other, whatever becomes of it: who is cut off with it sees what it
+//! still answers. They share the registers, so that what they were told has to fit into everybody's order.
 
 use std::collections::HashMap;
 use std::sync::Arc;

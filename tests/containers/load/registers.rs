@@ -1,5 +1,6 @@
-//! "Operations on one key are linearizable (reads, writes, compare-and-set)": a few keys that everybody reads, writes and
-//! removes, under conditions and without. The simulator's search looks for an order of what was asked and answered.
+//! "Operations on one key are linearizable (reads, writes, compare-and-set)": a few keys that everybody
+//! reads, writes and removes, under conditions and without. The simulator's search looks for an order of what
+//! was asked and answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! "An acknowledged write is never lost", and "a score and the row it was computed from commit together or not at all":
-//! callers that write scored rows all the time, one for each partition with a key of its own there, so that the slowest
-//! partition is the caller that waits longest. Each write brings back the row before it.
+//! "An acknowledged write is never lost", and "a score and the row it was computed from commit together or
+//! not at all": callers that write scored rows all the time, one for each partition with a key of its own
+//! there, so that the slowest partition is the caller that waits longest. Each write brings back the row
+//! before it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,7 +43,8 @@ struct Ledger {
     written: u64,
     /// Those that were acknowledged, in order.
     acknowledged: Vec<u64>,
-    /// Those that nobody answered for, and that were not seen: each may have taken effect, or may do so later.
+    /// Those that nobody answered for, and that were not seen: each may have taken effect, or may do so
+    /// later.
     in_doubt: Vec<u64>,
     broken: Vec<Broken>,
     scores: u64,

@@ -1,4 +1,5 @@
-//! Subscribers of two kinds: one leaves now and then and comes back with its token, the other keeps one subscription.
+//! Subscribers of two kinds: one leaves now and then and comes back with its token, the other keeps one
+//! subscription.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +30,8 @@ pub(super) async fn follow(map: Map, feed: Arc<Mutex<Feed>>, book: Arc<Book>, se
     }
 }
 
-/// One subscription, from a token on if there is one. What came without a token behind it does not count: it will be told
-/// again.
+/// One subscription, from a token on if there is one. What came without a token behind it does not count: it
+/// will be told again.
 async fn visit(map: &Map, feed: &Mutex<Feed>, token: &mut Option<Arc<str>>, stays: Duration) -> Result<()> {
     let from = token.as_deref().map(str::to_owned);
     let what = Subscribe { from, token_each: true, ..Subscribe::default() };

@@ -1,7 +1,8 @@
 //! Rolling features, checked by recomputation.
 //!
-//! Each card has one caller. Its event `n` happens at second `n` with the amount `n`, and is repeated until it is acknowledged.
-//! An overwrite is not counted, so the window of event `n` holds exactly the events before it.
+//! Each card has one caller. Its event `n` happens at second `n` with the amount `n`, and is repeated until
+//! it is acknowledged. An overwrite is not counted, so the window of event `n` holds exactly the events
+//! before it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};

@@ -1,9 +1,10 @@
-//! A relay between the peers, for the kernel of a test's machine may know no way to disturb packets. It has a port for each
-//! node, behind which the node can be reached by the others, and sends a packet on from the port of its sender: so both
-//! sides see the relay in place of each other, and it needs to know nothing of their connections.
+//! A relay between the peers, for the kernel of a test's machine may know no way to disturb packets. It has a
+//! port for each node, behind which the node can be reached by the others, and sends a packet on from the
+//! port of its sender: so both sides see the relay in place of each other, and it needs to know nothing of
+//! their connections.
 //!
-//! What becomes of a packet is decided by a seeded generator, one for each direction of each pair. Only UDP is relayed, so
-//! links fall back to QUIC; `benches/lossy.py` disturbs TCP too.
+//! What becomes of a packet is decided by a seeded generator, one for each direction of each pair. Only UDP
+//! is relayed, so links fall back to QUIC; `benches/lossy.py` disturbs TCP too.
 
 mod later;
 mod weather;
@@ -26,7 +27,8 @@ pub(crate) use weather::Weather;
 
 /// Nodes that it knows.
 const NODES: usize = 5;
-/// This machine in the network of the peers, as `docker/tests/relay.yml` has it; the nodes' addresses there follow.
+/// This machine in the network of the peers, as `docker/tests/relay.yml` has it; the nodes' addresses there
+/// follow.
 const HERE: Ipv4Addr = Ipv4Addr::new(10, 177, 77, 1);
 const FIRST_NODE: u8 = 11;
 const FIRST_PORT: u16 = 7711;

@@ -43,7 +43,8 @@ impl Weather {
 
     /// After how long each copy of a packet arrives.
     pub(super) fn copies(self, dice: &mut Dice) -> impl Iterator<Item = Duration> {
-        // Always as many throws, whatever the weather: a packet more or less lost does not change the fate of the next.
+        // Always as many throws, whatever the weather: a packet more or less lost does not change the fate of
+        // the next.
         let fate = dice.below(ALL);
         let twice = dice.below(ALL);
         let late = [dice.below(ALL), dice.below(ALL)];

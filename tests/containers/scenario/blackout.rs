@@ -1,7 +1,9 @@
-//! Crash recovery of a whole cluster: all nodes are killed at once under load, and started again with their volumes.
+//! Crash recovery of a whole cluster: all nodes are killed at once under load, and started again with their
+//! volumes.
 //!
-//! The same clients work through all rounds. The SDK retries the calls that were in flight, so the counters show whether request
-//! results survive. No subscriber may have an overrun, and a call may fail only if the outage outlasts the SDK's timeout.
+//! The same clients work through all rounds. The SDK retries the calls that were in flight, so the counters
+//! show whether request results survive. No subscriber may have an overrun, and a call may fail only if the
+//! outage outlasts the SDK's timeout.
 
 use std::time::Duration;
 
@@ -23,7 +25,8 @@ use crate::report::Report;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Undisturbed load before and after each blackout, in seconds.
 const LOAD_S: f64 = 2.0;
-/// The longest delay before a node's start. It exceeds the failure timeout, so the first nodes may take the last for dead.
+/// The longest delay before a node's start. It exceeds the failure timeout, so the first nodes may take the
+/// last for dead.
 const MAX_DELAY_MS: u64 = 1_000;
 
 /// Runs as many rounds as were asked for.

@@ -1,9 +1,11 @@
-//! A node that leads partitions is killed, again and again: how long until every caller's writes are acknowledged again?
+//! A node that leads partitions is killed, again and again: how long until every caller's writes are
+//! acknowledged again?
 //!
-//! A round: SIGKILL; when every caller has had a write acknowledged that began after the kill, and a second more, the node is
-//! started again; when the cluster is whole, the next round begins. Every third kill hits the leader of the control group.
-//! The figure of a kill is the longest time that any caller went without an acknowledged write from then until the node's
-//! start: that of the slowest partition. It contains the callers' pause of 100 ms.
+//! A round: SIGKILL; when every caller has had a write acknowledged that began after the kill, and a second
+//! more, the node is started again; when the cluster is whole, the next round begins. Every third kill hits
+//! the leader of the control group. The figure of a kill is the longest time that any caller went without an
+//! acknowledged write from then until the node's start: that of the slowest partition. It contains the
+//! callers' pause of 100 ms.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Three nodes with little memory are filled to the brim: they refuse what adds bytes and go on with everything else, none ends,
-//! none falls out of sync, and removed rows free memory for others.
+//! Three nodes with little memory are filled to the brim: they refuse what adds bytes and go on with
+//! everything else, none ends, none falls out of sync, and removed rows free memory for others.
 
 use embergrid_client::report::status::{ClusterStatus, NodeStatus};
 use tokio::runtime::Runtime;

@@ -1,7 +1,9 @@
-//! Load on a release of the Helm chart, from a pod that reaches only its Service, over TLS. No operation is refused.
+//! Load on a release of the Helm chart, from a pod that reaches only its Service, over TLS. No operation is
+//! refused.
 //!
-//! The faults come from `docker/tests/kubernetes`, which runs outside that pod. It waits for a line on stderr that says
-//! that the nodes are filled. After each of its steps it sends the step's name on stdin, and waits for that name on stderr.
+//! The faults come from `docker/tests/kubernetes`, which runs outside that pod. It waits for a line on stderr
+//! that says that the nodes are filled. After each of its steps it sends the step's name on stdin, and waits
+//! for that name on stderr.
 
 use std::time::Duration;
 

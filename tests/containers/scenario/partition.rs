@@ -1,8 +1,8 @@
-//! A node that leads partitions is cut off from its peers, one way, both ways, and from one of them alone, while its clients
-//! still reach it.
+//! A node that leads partitions is cut off from its peers, one way, both ways, and from one of them alone,
+//! while its clients still reach it.
 //!
-//! A round: the cut; after `SETTLE` whatever the node leased has ended; until the cut is lifted it answers nobody. Every
-//! other round hits the leader of the control group.
+//! A round: the cut; after `SETTLE` whatever the node leased has ended; until the cut is lifted it answers
+//! nobody. Every other round hits the leader of the control group.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! A node that leads partitions is stopped for longer than any lease (SIGSTOP for 10 s) and goes on as if nothing had been;
-//! then a node's time of day is moved by an hour, forward and back, while it serves.
+//! A node that leads partitions is stopped for longer than any lease (SIGSTOP for 10 s) and goes on as if
+//! nothing had been; then a node's time of day is moved by an hour, forward and back, while it serves.
 //!
-//! What the stopped node answers afterwards must fit into the order that everybody saw: clients of its own ask it all the
-//! time, and have questions waiting in it when it goes on.
+//! What the stopped node answers afterwards must fit into the order that everybody saw: clients of its own
+//! ask it all the time, and have questions waiting in it when it goes on.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,6 @@
-//! Every node is restarted in turn as an operator would do it (SIGTERM: it hands over its primaries), and at last one is
-//! replaced: it is drained, its volume is removed, and somebody else starts in its place. No operation is refused.
+//! Every node is restarted in turn as an operator would do it (SIGTERM: it hands over its primaries), and at
+//! last one is replaced: it is drained, its volume is removed, and somebody else starts in its place. No
+//! operation is refused.
 
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;

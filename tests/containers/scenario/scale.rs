@@ -1,5 +1,5 @@
-//! Three nodes that hold many rows become five, and three again, while clients write: the rows are spread evenly, none is lost,
-//! no write is refused, and most of the throughput stays.
+//! Three nodes that hold many rows become five, and three again, while clients write: the rows are spread
+//! evenly, none is lost, no write is refused, and most of the throughput stays.
 
 use embergrid_client::admin::DrainNode;
 use std::time::Duration;

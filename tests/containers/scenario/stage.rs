@@ -1,5 +1,5 @@
-//! What every test begins with and ends with: the cluster at rest, clients at work; then everything at rest again, and the
-//! judgement.
+//! What every test begins with and ends with: the cluster at rest, clients at work; then everything at rest
+//! again, and the judgement.
 
 use std::time::Duration;
 

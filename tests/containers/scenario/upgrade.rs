@@ -1,6 +1,8 @@
-//! Rolling upgrade: each node in turn is stopped (SIGTERM), and the next release starts on its volume. No operation is refused.
+//! Rolling upgrade: each node in turn is stopped (SIGTERM), and the next release starts on its volume. No
+//! operation is refused.
 //!
-//! The cluster keeps the old format while any member has the old release, even a stopped one. Then it raises the format by itself.
+//! The cluster keeps the old format while any member has the old release, even a stopped one. Then it raises
+//! the format by itself.
 
 use std::process::Command;
 use std::time::Duration;

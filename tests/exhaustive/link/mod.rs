@@ -1,18 +1,22 @@
-//! The model of a link (`protocol` 86 to 89): one worker has the primaries of two partitions, and another their backups.
+//! The model of a link (`protocol` 86 to 89): one worker has the primaries of two partitions, and another
+//! their backups.
 //!
-//! Both partitions begin attached. The first has a third replica, for which its commits also wait, and its backup has an
-//! entry that an earlier primary left. Batches, acknowledgements and frames may be lost, late, overtaken or repeated, and each
-//! replica learns a configuration at any time. [`Scope`] bounds everything else.
+//! Both partitions begin attached. The first has a third replica, for which its commits also wait, and its
+//! backup has an entry that an earlier primary left. Batches, acknowledgements and frames may be lost, late,
+//! overtaken or repeated, and each replica learns a configuration at any time. [`Scope`] bounds everything
+//! else.
 //!
 //! Abstracted:
-//! - Time. Every timeout and every limit of bytes may strike at any moment, so safety is checked, and progress is not. A lease
-//!   and a grant are the stamp that last renewed them; rule 15 makes the grant the longer one.
+//! - Time. Every timeout and every limit of bytes may strike at any moment, so safety is checked, and
+//!   progress is not. A lease and a grant are the stamp that last renewed them; rule 15 makes the grant the
+//!   longer one.
 //! - Conditions that only delay an `Attach` or the mark are left out.
 //! - Entries are their positions, without rows. A frame has the whole log, and renews no lease.
 //! - The third replica is the number of entries that it has acknowledged.
-//! - A promoted replica prepares one entry, which competes with those of the old primary. The rest of a take-over, crashes,
-//!   learners and hand-overs are in [the model of one partition](crate::grid).
-//! - A message stays in flight until it can have no more effect. A lost message is one that is never delivered.
+//! - A promoted replica prepares one entry, which competes with those of the old primary. The rest of a
+//!   take-over, crashes, learners and hand-overs are in [the model of one partition](crate::grid).
+//! - A message stays in flight until it can have no more effect. A lost message is one that is never
+//!   delivered.
 
 mod message;
 mod partition;

@@ -36,12 +36,14 @@ impl Receiver {
         Receiver { stream: 1, statuses: [Status::Attached; PARTITIONS], ..Receiver::default() }
     }
 
-    /// Forgets the stream. The first one began before the initial state, so each of its batches now leaves a gap.
+    /// Forgets the stream. The first one began before the initial state, so each of its batches now leaves a
+    /// gap.
     pub(super) fn reset(&mut self) {
         *self = Receiver { stream: 1, is_broken: true, ..Receiver::default() };
     }
 
-    /// Whether a batch has an effect. Repeated records have none, nor have the batches of earlier or broken streams (rule 87).
+    /// Whether a batch has an effect. Repeated records have none, nor have the batches of earlier or broken
+    /// streams (rule 87).
     pub(super) fn is_news(&self, batch: &Batch) -> bool {
         let is_heartbeat = batch.records.is_empty()
             && (batch.stamp.is_some() || self.pending.iter().any(|entry| entry.batch <= batch.mark));

@@ -1,4 +1,5 @@
-//! The bounds of the checks of a link. Each scope is deep in some of them, since all at once would take too long.
+//! The bounds of the checks of a link. Each scope is deep in some of them, since all at once would take too
+//! long.
 
 use super::Action;
 

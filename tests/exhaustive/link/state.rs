@@ -72,7 +72,8 @@ impl State {
         }
     }
 
-    /// Canonical form: drops the messages that their addressee would ignore, so that equivalent states are equal.
+    /// Canonical form: drops the messages that their addressee would ignore, so that equivalent states are
+    /// equal.
     pub(super) fn normalize(&mut self, link: &Link) {
         let State { partitions, sender, receiver, batches, acknowledgements, left } = self;
         partitions.iter_mut().for_each(Partition::normalize);

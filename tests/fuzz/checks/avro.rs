@@ -2,7 +2,8 @@
 
 use super::records::{DEBEZIUM, SOURCES, accepted, split_part};
 
-/// Reads the bytes as a [part](split_part) with a schema and its later versions, separated by zero bytes, and data. Returns how many sources accept it.
+/// Reads the bytes as a [part](split_part) with a schema and its later versions, separated by zero bytes, and
+/// data. Returns how many sources accept it.
 pub fn read(mut bytes: &[u8]) -> usize {
     let Some(Ok(schema)) = split_part(&mut bytes).map(str::from_utf8) else { return 0 };
     [&*SOURCES, &*DEBEZIUM]

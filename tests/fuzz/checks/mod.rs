@@ -1,4 +1,5 @@
-//! What is asked of each decoder, of any bytes: an answer, be it an error. Fuzzing and the replay of its corpus ask the same.
+//! What is asked of each decoder, of any bytes: an answer, be it an error. Fuzzing and the replay of its
+//! corpus ask the same.
 
 #[cfg(feature = "kafka")]
 pub mod avro;

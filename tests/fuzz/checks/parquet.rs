@@ -23,7 +23,8 @@ impl RandomAccess for File {
     }
 }
 
-/// Reads the bytes as a file, each column by itself so that a bad one hides no other. Returns the number of readable values.
+/// Reads the bytes as a file, each column by itself so that a bad one hides no other. Returns the number of
+/// readable values.
 pub fn read(bytes: &[u8]) -> usize {
     let file = Arc::new(File(Bytes::copy_from_slice(bytes)));
     let fields = Footer::read(file.clone()).map_or(0, |footer| footer.names().count());

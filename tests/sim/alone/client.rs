@@ -38,7 +38,8 @@ impl Client {
         self.outstanding.keys().next().copied().unwrap_or(self.next)
     }
 
-    /// Asks for something new, if anything is left to ask for. Numbers stay within the window of answers that are kept.
+    /// Asks for something new, if anything is left to ask for. Numbers stay within the window of answers that
+    /// are kept.
     pub(crate) fn ask(&mut self, dice: &mut Dice, view: &View, now_us: u64) -> Option<Request> {
         if self.next > self.last || self.next >= self.watermark() + WINDOW {
             return None;

@@ -1,5 +1,5 @@
-//! A subscriber, and what it may rely on: from what it is told it knows, at every position it is told of, exactly the rows
-//! that satisfy its predicate.
+//! A subscriber, and what it may rely on: from what it is told it knows, at every position it is told of,
+//! exactly the rows that satisfy its predicate.
 
 use std::collections::BTreeMap;
 

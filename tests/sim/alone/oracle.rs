@@ -1,5 +1,5 @@
-//! What must hold, said without looking at how it is done: a map is a sequence of entries, each explained by one request
-//! or by the passing of time, and every answer is what the sequence says.
+//! What must hold, said without looking at how it is done: a map is a sequence of entries, each explained by
+//! one request or by the passing of time, and every answer is what the sequence says.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -160,7 +160,8 @@ impl Oracle {
         ensure(before.as_ref() == old, || format!("{entry:?} says the row was another than {before:?}"))
     }
 
-    /// The score is of this very row, by the model that this entry's catalog names; or the row says that it lacks it.
+    /// The score is of this very row, by the model that this entry's catalog names; or the row says that it
+    /// lacks it.
     fn score(&self, map: MapId, record: &Record) -> Verdict {
         let bindings = &self.view.maps[&map].bindings;
         let (amount, score) = grid::read(&self.view, map, record.value());

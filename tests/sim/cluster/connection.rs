@@ -1,5 +1,5 @@
-//! One connection of a client to the cluster: the SDK's session, a stream of it to each node, and what the SDK keeps
-//! beside them (`client::connection`).
+//! One connection of a client to the cluster: the SDK's session, a stream of it to each node, and what the
+//! SDK keeps beside them (`client::connection`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,8 @@ pub(crate) const MAX_CUT_OFF_TICKS: u32 = 10;
 pub(crate) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// After a stream that lasted longer the backoff begins anew.
 pub(crate) const LASTING_US: u64 = 1_000_000;
-/// How long a node may take to answer a hello. Shorter than the SDK's default, as a run is shorter than a day.
+/// How long a node may take to answer a hello. Shorter than the SDK's default, as a run is shorter than a
+/// day.
 pub(crate) const CONNECT_US: u64 = 1_000_000;
 /// After so long a cut the stream is given up: shorter than with the SDK's pings, as cuts here are.
 pub(crate) const MAX_CUT_US: u64 = 800_000;

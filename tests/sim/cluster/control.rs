@@ -1,6 +1,6 @@
-//! The control group: one ordered log of commands, and a leader who adds to it. A command is taken by the leader and is
-//! applied when a majority has it; if another leader comes first, it is applied late or never, and whoever proposed it
-//! does not learn which. Nodes apply the log each at its own pace.
+//! The control group: one ordered log of commands, and a leader who adds to it. A command is taken by the
+//! leader and is applied when a majority has it; if another leader comes first, it is applied late or never,
+//! and whoever proposed it does not learn which. Nodes apply the log each at its own pace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

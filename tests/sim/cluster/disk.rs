@@ -80,7 +80,8 @@ impl State {
         self.inodes.iter_mut().for_each(|inode| inode.bytes.truncate(inode.synced));
     }
 
-    /// Sets the fuse, unless it has blown: a process that has died must not live to record the failure of its disk.
+    /// Sets the fuse, unless it has blown: a process that has died must not live to record the failure of its
+    /// disk.
     pub(crate) fn set_fuse(&mut self, changes: Option<u64>) {
         if self.fuse != Some(0) {
             self.fuse = changes;
@@ -119,7 +120,8 @@ impl State {
         self.copy.clone().map(|copy| self.replace_files(copy)).is_some()
     }
 
-    /// Cuts the log short of its watermark, or puts back an older snapshot, manifest, or folder without its watermark.
+    /// Cuts the log short of its watermark, or puts back an older snapshot, manifest, or folder without its
+    /// watermark.
     pub(crate) fn set_back_files(&mut self, dice: &mut Dice) -> Option<String> {
         let mut files = self.files();
         // A crash during a start may tear the watermark, which then proves nothing.

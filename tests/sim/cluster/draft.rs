@@ -10,7 +10,8 @@ const HEADER_BYTES: usize = 24;
 
 /// The window of idempotency keys: half of a storm, so that keys expire in it.
 pub(crate) const KEY_WINDOW_MS: u32 = 8_000;
-/// A write with a key is not tried for longer. The rest of the window is for frozen nodes and for the skew of clocks.
+/// A write with a key is not tried for longer. The rest of the window is for frozen nodes and for the skew of
+/// clocks.
 pub(crate) const KEY_PATIENCE_US: u64 = 2_000_000;
 
 /// One operation of one call.
@@ -60,8 +61,8 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
-    /// The name of the request in a session; reads have none. With keys, even sessions number their writes, and the others have a
-    /// key for each.
+    /// The name of the request in a session; reads have none. With keys, even sessions number their writes,
+    /// and the others have a key for each.
     pub(crate) fn id(&self, session: SessionId) -> Option<RequestId> {
         let (session, number) = match self.keyed_until_us {
             None => (SessionId(session.0 + self.alias), self.number),

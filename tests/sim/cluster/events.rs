@@ -101,8 +101,8 @@ pub(crate) enum Arrival {
     Heard(supervision::Message),
     /// What another node passes on.
     Passed(Batch),
-    /// What another node had taken for its own, until it handed over its role. It waits here for the placement, until then. Its
-    /// origin is the slot under which its answer is owed.
+    /// What another node had taken for its own, until it handed over its role. It waits here for the
+    /// placement, until then. Its origin is the slot under which its answer is owed.
     Forwarded {
         from: NodeId,
         forwarded: Forward,

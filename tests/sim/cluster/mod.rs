@@ -1,6 +1,6 @@
-//! Three to five nodes, and more that may join, up to seven: the real cores with their replication, fills and leases, the real catalog and supervisors, the real
-//! feeds, the real sessions of the SDK; and around them a seeded scheduler with virtual time, a network, a control group,
-//! clients and trouble.
+//! Three to five nodes, and more that may join, up to seven: the real cores with their replication, fills and
+//! leases, the real catalog and supervisors, the real feeds, the real sessions of the SDK; and around them a
+//! seeded scheduler with virtual time, a network, a control group, clients and trouble.
 //!
 //! - [`world`]: what happens, when, to whom; `events` says what can happen;
 //! - `machine`, `clock`, `disk`, `process`: a machine, its clocks, its disk, and the node that runs on it;

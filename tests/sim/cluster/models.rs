@@ -45,8 +45,8 @@ pub(crate) fn score(
     scored
 }
 
-/// The same in runs with a source or update jobs. Their rows have no deadline, so every row gets a result, and each in its own time. The model
-/// refuses negative amounts.
+/// The same in runs with a source or update jobs. Their rows have no deadline, so every row gets a result,
+/// and each in its own time. The model refuses negative amounts.
 pub(crate) fn score_apart(
     dice: &mut Dice,
     tasks: Vec<(PartitionId, ScoreTask)>,

@@ -1,5 +1,5 @@
-//! What lies between machines, and between them and their clients: it delays, loses, repeats and reorders, and is cut one
-//! way or both. Every cut has an end of its own.
+//! What lies between machines, and between them and their clients: it delays, loses, repeats and reorders,
+//! and is cut one way or both. Every cut has an end of its own.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,8 @@ pub(crate) struct Weather {
 pub(crate) struct Network {
     /// From, to; and until when.
     cut: BTreeMap<(Place, Place), u64>,
-    /// What nodes replicate gets through no longer, one way or the other, though they hear each other; and until when.
+    /// What nodes replicate gets through no longer, one way or the other, though they hear each other; and
+    /// until when.
     stuck: BTreeMap<NodeId, u64>,
     /// The same for single channels.
     stalled: BTreeMap<ChannelId, u64>,

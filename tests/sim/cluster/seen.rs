@@ -109,7 +109,8 @@ pub(crate) struct Seen {
     pub(crate) feature_reads: u64,
     /// Window states of idle entities that were dropped.
     pub(crate) idle_dropped: u64,
-    /// Times that added features became ready in a partition, passes that were cut short, and rows that were filled.
+    /// Times that added features became ready in a partition, passes that were cut short, and rows that were
+    /// filled.
     pub(crate) backfills: u64,
     pub(crate) backfills_cut: u64,
     pub(crate) backfilled: u64,
@@ -194,7 +195,8 @@ pub(crate) struct Seen {
     /// Its events, and those of them that a snapshot has inserted.
     pub(crate) orders: u64,
     pub(crate) resynced_orders: u64,
-    /// Copies that equal a served feature of the map's own entity, those that equal one of another entity, and missing ones.
+    /// Copies that equal a served feature of the map's own entity, those that equal one of another entity,
+    /// and missing ones.
     pub(crate) equal_copies: u64,
     pub(crate) equal_context_copies: u64,
     pub(crate) missing_copies: u64,

@@ -1,5 +1,5 @@
-//! A stream of a client to a node: what is sent on it arrives in order, or not at all. While the network is cut it stalls;
-//! whatever is on its way when it breaks may arrive, or not.
+//! A stream of a client to a node: what is sent on it arrives in order, or not at all. While the network is
+//! cut it stalls; whatever is on its way when it breaks may arrive, or not.
 
 use std::collections::VecDeque;
 

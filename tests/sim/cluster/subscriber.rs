@@ -1,4 +1,5 @@
-//! A subscriber of a map. It runs a real `FanIn` on one of the nodes, and resumes at another if that node ends.
+//! A subscriber of a map. It runs a real `FanIn` on one of the nodes, and resumes at another if that node
+//! ends.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +20,8 @@ const CLUSTER: u64 = 9;
 /// Stands in a token for the position of a partition whose snapshot is unfinished.
 const IN_SNAPSHOT: Position = Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };
 
-/// The connection of a subscription to one node. Its messages arrive in order in each direction, until it breaks.
+/// The connection of a subscription to one node. Its messages arrive in order in each direction, until it
+/// breaks.
 pub(crate) struct Session {
     /// The subscriber's name at that node.
     pub(crate) id: SubscriberId,
@@ -69,7 +71,8 @@ impl Subscriber {
         Self::beginning(about, partitions, Follower::from_now)
     }
 
-    /// The subscription of a sink, which begins at a [`partial_token`](Self::partial_token) or with a snapshot.
+    /// The subscription of a sink, which begins at a [`partial_token`](Self::partial_token) or with a
+    /// snapshot.
     pub(crate) fn of_sink(about: About, partitions: u16, token: Option<&str>) -> Self {
         let mut subscriber = Subscriber { inbox: Some(Vec::new()), ..Self::new(about, partitions) };
         let positions = token.into_iter().flat_map(|token| Token::decode(token, &key()).unwrap().positions);
@@ -119,8 +122,8 @@ impl Subscriber {
             Some(Subscription { number, host, fan_in, sessions, retry_at_us: None, overruns: 0 });
     }
 
-    /// Has the oracle judge the notices of the subscription, and then its positions. Returns the number of partitions that were
-    /// reported as unavailable.
+    /// Has the oracle judge the notices of the subscription, and then its positions. Returns the number of
+    /// partitions that were reported as unavailable.
     pub(crate) fn read(&mut self, oracles: &Oracles) -> Result<u64, String> {
         let mut unavailable = 0;
         while let Some(subscription) = &mut self.subscription
@@ -149,7 +152,8 @@ impl Subscriber {
             }
         }
 
-        // A position that has moved without a notice claims that the subscriber has missed nothing up to there.
+        // A position that has moved without a notice claims that the subscriber has missed nothing up to
+        // there.
         for partition in (0..).map(PartitionId).take(self.followers.len()) {
             let position = self.subscription.as_ref().and_then(|open| open.fan_in.position(partition));
             let follower = &self.followers[usize::from(partition.0)];

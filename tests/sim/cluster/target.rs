@@ -1,4 +1,5 @@
-//! The targets of sinks: a table that commits by compare-and-set, like PostgreSQL, and a topic that fences, like Kafka.
+//! The targets of sinks: a table that commits by compare-and-set, like PostgreSQL, and a topic that fences,
+//! like Kafka.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! The upstream of the source: a topic whose splits grow, and never lose a record.
 //!
-//! The topic may be the change log of a table. Then only its last split grows, and each new split begins with a resync.
+//! The topic may be the change log of a table. Then only its last split grows, and each new split begins with
+//! a resync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,8 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// The time by which a put is merged. It is not in the row: the oracle of features needs rows of equal times.
+    /// The time by which a put is merged. It is not in the row: the oracle of features needs rows of equal
+    /// times.
     pub(crate) fn event_us(&self) -> Option<u64> {
         matches!(self.content, Content::Valid(Write { decoded: Decoded { op: RecordOp::Put(_), .. }, .. }))
             .then_some(self.produced_us)

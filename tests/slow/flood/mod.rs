@@ -1,4 +1,5 @@
-//! The memory budget: whatever one user sends, a small node stays near its limit, and takes the writes of another.
+//! The memory budget: whatever one user sends, a small node stays near its limit, and takes the writes of
+//! another.
 
 mod table;
 
@@ -46,7 +47,8 @@ fn methods() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// Makes all calls at once, and reads only the first bytes of each answer. Returns those whose connections were not closed.
+/// Makes all calls at once, and reads only the first bytes of each answer. Returns those whose connections
+/// were not closed.
 async fn flood(small: &SmallNode, line: &str, row: &table::Row) -> Vec<Response<Body>> {
     let channels = join_all((0..CONNECTIONS).map(|_| small.connect(256))).await;
     let calls = channels.iter().cycle().take(row.calls).map(async |channel| {

@@ -142,7 +142,8 @@ fn proportional() -> Vec<(&'static str, Payload)> {
     let tensor = json!({ "inputs": [{ "name": "X", "datatype": "FP32", "shape": [30, 64], "data": vec![0; 30 * 64] }], "id": padding() });
     let value = || Some(v1::Row { form: Some(v1::row::Form::Packed(padding().into())) });
     let rows = vec![v1::PutAllRow { key: Some(key(2)), row: value() }];
-    // Each element of a list takes many times its bytes. The SQL does not use the list, since a bound text is short.
+    // Each element of a list takes many times its bytes. The SQL does not use the list, since a bound text is
+    // short.
     let update = || "SET n = n + 1".to_owned();
     let list = vec![0; 30_000];
     let parameters = || encode_parameters(&Parameters::from_iter([("unused", list.clone())])).unwrap();

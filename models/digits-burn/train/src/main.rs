@@ -36,8 +36,8 @@ struct Digits {
     output: Linear,
 }
 
-/// What `Digits::probabilities` does, as Embergrid reads it. Keep the two the same: the golden sample tells if they
-/// are not.
+/// What `Digits::probabilities` does, as Embergrid reads it. Keep the two the same: the golden sample tells
+/// if they are not.
 const LAYERS: &str = r#"format = 1
 input = { name = "pixels", width = 64 }
 layers = [

@@ -38,7 +38,8 @@ pub enum Parameter {
     Interval(i64),
     /// A vector.
     Vector(Vec<f32>),
-    /// The values of `IN (:list)`, which are neither lists nor vectors. Elsewhere, a list of numbers is a vector.
+    /// The values of `IN (:list)`, which are neither lists nor vectors. Elsewhere, a list of numbers is a
+    /// vector.
     List(Vec<Parameter>),
 }
 
@@ -74,7 +75,8 @@ impl Parameter {
     }
 }
 
-/// The values of the placeholders `:name` in the SQL of a request, by name. Those that it does not use are ignored.
+/// The values of the placeholders `:name` in the SQL of a request, by name. Those that it does not use are
+/// ignored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Parameters(BTreeMap<String, Parameter>);
@@ -113,8 +115,8 @@ impl Parameters {
     /// Checks the parameters of a request.
     ///
     /// # Errors
-    /// `invalid` beyond [`MAX_PARAMETER_VALUES`] or [`MAX_PARAMETER_BYTES`], for a name that no placeholder can have, a nested
-    /// list, or a time that is out of range.
+    /// `invalid` beyond [`MAX_PARAMETER_VALUES`] or [`MAX_PARAMETER_BYTES`], for a name that no placeholder
+    /// can have, a nested list, or a time that is out of range.
     pub fn check(&self) -> Result<()> {
         let values = self.values();
         let bytes = self.content_bytes();

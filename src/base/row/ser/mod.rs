@@ -20,8 +20,8 @@ use self::{cell::Cell, leaf::Leaf};
 use super::{Builder, Schema};
 use crate::types::Error;
 
-/// Packs a struct or a map with string keys: a field for each column, matched by name. A field that is no column is
-/// refused with the nearest name; a column without a field is null.
+/// Packs a struct or a map with string keys: a field for each column, matched by name. A field that is no
+/// column is refused with the nearest name; a column without a field is null.
 pub fn to_row<T: Serialize + ?Sized>(schema: &Schema, value: &T) -> Result<Vec<u8>, Error> {
     to_row_into(Builder::new(schema), value)
 }

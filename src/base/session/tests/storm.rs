@@ -1,4 +1,5 @@
-//! Invariants under random events: no operation is in flight twice or answered twice, and none changes its request number.
+//! Invariants under random events: no operation is in flight twice or answered twice, and none changes its
+//! request number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,8 @@ const IDLE_US: u64 = 100;
 /// Its latency behind many others.
 const QUEUED_US: u64 = 1_000;
 
-/// A session whose first write took `first_us`, and its later ones `later_us`. It has a frame in flight, with the tags 0 to 7.
+/// A session whose first write took `first_us`, and its later ones `later_us`. It has a frame in flight, with
+/// the tags 0 to 7.
 fn with_latencies(first_us: u64, later_us: u64) -> (Rig, LinkId) {
     let limits = Limits { max_outstanding: 100, frame_bytes: 2_000, max_frame_bytes: 4_000, ..LIMITS };
     let mut rig = Rig { session: Session::new(limits, 0), now_us: 0 };

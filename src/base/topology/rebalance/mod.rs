@@ -1,9 +1,10 @@
 //! Rebalancing: plans the moves after nodes join, leave or return.
 //!
-//! The plan first chooses the target nodes of each partition. Replicas stay where they are, provided that the partition
-//! spans as many zones as possible and the replica counts of nodes differ by at most one. It then chooses each primary
-//! among the in-sync replicas, again preferring the current one. The next step of each partition follows from both. The
-//! moves converge in whatever order they are done, if the plan is recomputed after each.
+//! The plan first chooses the target nodes of each partition. Replicas stay where they are, provided that the
+//! partition spans as many zones as possible and the replica counts of nodes differ by at most one. It then
+//! chooses each primary among the in-sync replicas, again preferring the current one. The next step of each
+//! partition follows from both. The moves converge in whatever order they are done, if the plan is recomputed
+//! after each.
 
 mod targets;
 #[cfg(test)]
@@ -42,15 +43,16 @@ pub enum Move {
     Add(NodeId),
 }
 
-/// Plans the next moves towards an even spread of all replicas and primaries over `nodes`: in the end no node has two
-/// more than another. Each partition gets `wanted` replicas, or one on each node if there are fewer nodes.
+/// Plans the next moves towards an even spread of all replicas and primaries over `nodes`: in the end no node
+/// has two more than another. Each partition gets `wanted` replicas, or one on each node if there are fewer
+/// nodes.
 ///
-/// Primaries on other nodes are handed over first. Partitions whose holders are unknown are skipped. So are those with
-/// a move in progress, whose result is already counted. No move reduces the in-sync replicas of a partition, unless it
-/// has more than wanted. Under-replicated partitions are left for others to fill.
+/// Primaries on other nodes are handed over first. Partitions whose holders are unknown are skipped. So are
+/// those with a move in progress, whose result is already counted. No move reduces the in-sync replicas of a
+/// partition, unless it has more than wanted. Under-replicated partitions are left for others to fill.
 ///
-/// Nodes that are `crowded` keep their replicas, and get none that would have to be copied. The replicas of a partition
-/// end in different zones where possible, even if nodes of a small zone then hold more than others.
+/// Nodes that are `crowded` keep their replicas, and get none that would have to be copied. The replicas of a
+/// partition end in different zones where possible, even if nodes of a small zone then hold more than others.
 pub fn rebalance(
     nodes: &BTreeSet<NodeId>,
     crowded: &BTreeSet<NodeId>,
@@ -106,7 +108,8 @@ fn next(
         missing.filter(|_| held.in_sync.len() == wanted).map(|node| Move::Add(*node))
     };
     let hand_over = (primary != held.primary).then_some(Move::HandOver(primary));
-    // Targets depend on the primaries, so a hand-over for the sake of a target comes last: it might only lead to the next one.
+    // Targets depend on the primaries, so a hand-over for the sake of a target comes last: it might only lead
+    // to the next one.
     let is_step_first = nodes.contains(&held.primary) && (has_surplus || !target.contains(&held.primary));
     if is_step_first { step.or(hand_over) } else { hand_over.or(step) }
 }

@@ -22,7 +22,8 @@ pub(super) struct Targets<'a> {
     pub(super) assigned: Vec<Vec<NodeId>>,
     /// The target number of replicas of each node.
     loads: BTreeMap<NodeId, usize>,
-    /// By (primary's node, other node): the target number of partitions that have a replica on the other node.
+    /// By (primary's node, other node): the target number of partitions that have a replica on the other
+    /// node.
     pairs: BTreeMap<(NodeId, NodeId), usize>,
 }
 
@@ -56,8 +57,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// Drops surplus replicas, from the most loaded node of the zone that has the most. Among nodes with no more than
-    /// their share, the newest replica is spared, so that the copy made for a move is not wasted.
+    /// Drops surplus replicas, from the most loaded node of the zone that has the most. Among nodes with no
+    /// more than their share, the newest replica is spared, so that the copy made for a move is not wasted.
     fn trim(&mut self, wanted: usize) {
         let held = self.assigned.iter().map(|assigned| assigned.len().min(wanted)).sum::<usize>();
         let share = held.div_ceil(self.nodes.len());
@@ -147,8 +148,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// Moves replicas from the most loaded node to the least loaded, until they differ by at most one. A node with more
-    /// replicas always has a partition that the other lacks, but zones may prevent the move.
+    /// Moves replicas from the most loaded node to the least loaded, until they differ by at most one. A node
+    /// with more replicas always has a partition that the other lacks, but zones may prevent the move.
     fn even_out(&mut self) {
         let mut givers = self.nodes.clone();
         while let Some(from) = givers.iter().copied().max_by_key(|node| (self.load(*node), Reverse(*node))) {

@@ -272,8 +272,8 @@ fn two_partitions_do_not_trade_primaries_for_ever() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Nodes get zones and others join. Each partition ends in as many zones as it can be in, and the nodes of one zone
-    /// end even.
+    /// Nodes get zones and others join. Each partition ends in as many zones as it can be in, and the nodes
+    /// of one zone end even.
     #[test]
     fn replicas_end_in_different_zones(
         zones in prop::collection::vec(prop::sample::select(&["a", "b", "c", "d"]), 3..9),
@@ -304,7 +304,8 @@ proptest! {
         }
     }
 
-    /// Any sequence of joins and departures converges to balance, in any order of moves. The plan is deterministic.
+    /// Any sequence of joins and departures converges to balance, in any order of moves. The plan is
+    /// deterministic.
     #[test]
     fn it_comes_to_rest_in_balance(
         nodes in 1..7_u64,

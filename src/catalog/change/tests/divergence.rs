@@ -25,7 +25,8 @@ fn start(catalog: &mut Catalog, node: NodeId, integrity: Integrity) {
     catalog.apply(&Command::StartNode { node: durable(node.0), after: None, found }).unwrap();
 }
 
-/// One partition whose primary has gone on from seq 5, and the nodes of that primary and of the silent backup.
+/// One partition whose primary has gone on from seq 5, and the nodes of that primary and of the silent
+/// backup.
 fn waived() -> (Catalog, NodeId, NodeId) {
     let mut catalog = Catalog::default();
     let founding = Founding { others: vec![durable(2), durable(3)], ..Founding::alone(9, 1, durable(1)) };

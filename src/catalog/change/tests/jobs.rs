@@ -54,8 +54,8 @@ fn cancel(job: JobId, at: i64) -> Command {
     Command::Job(job, JobChange::Cancel(None), Timestamp(at))
 }
 
-/// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and whether it
-/// is shown to those who watch.
+/// Applies a command about a job, which never lets a partition cut over: the state of the job after it, and
+/// whether it is shown to those who watch.
 fn step(catalog: &mut Catalog, command: &Command) -> (JobState, bool) {
     let version = catalog.version;
     let jobs = catalog.jobs_version;

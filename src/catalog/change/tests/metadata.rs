@@ -493,8 +493,8 @@ fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Two replicas, one of which hears of everything through its serialized form and is restored from a snapshot
-    /// after every command, agree on every answer and every byte.
+    /// Two replicas, one of which hears of everything through its serialized form and is restored from a
+    /// snapshot after every command, agree on every answer and every byte.
     #[test]
     fn apply_is_deterministic_and_survives_serialization(commands in prop::collection::vec(commands(), 1..60)) {
         let mut straight = after(&[found()]);
@@ -512,7 +512,8 @@ proptest! {
         }
     }
 
-    /// After any commands, every binding names an existing map and model version, and no two write the same column.
+    /// After any commands, every binding names an existing map and model version, and no two write the same
+    /// column.
     #[test]
     fn bindings_never_dangle(commands in prop::collection::vec(commands(), 1..60)) {
         let mut catalog = after(&[found()]);

@@ -20,7 +20,8 @@ fn regressor(name: &str, targets: &[&str]) -> OutputSignature {
     output(name, OutputRole::Prediction, targets)
 }
 
-/// A map with the binding `screen`. Each change gives the element that its column then reads, and whether it is complemented.
+/// A map with the binding `screen`. Each change gives the element that its column then reads, and whether it
+/// is complemented.
 struct Bound(Catalog);
 
 impl Bound {

@@ -1,7 +1,9 @@
-//! The revisions of each binding. They outlive the binding, so that its map never has two revisions of one number.
+//! The revisions of each binding. They outlive the binding, so that its map never has two revisions of one
+//! number.
 //!
-//! A revision belongs to its map: the limits hold for each map, and nothing that happens on another map removes it. Only the numbers
-//! continue over all maps that a name has had, because rollouts and shadows identify a revision by name and number.
+//! A revision belongs to its map: the limits hold for each map, and nothing that happens on another map
+//! removes it. Only the numbers continue over all maps that a name has had, because rollouts and shadows
+//! identify a revision by name and number.
 
 mod retention;
 
@@ -58,8 +60,8 @@ impl RevisionBatch {
         batches.into_values().collect()
     }
 
-    /// Adds the revisions to the logs, under new ids if one map is `restored`. A number that another map has taken since the restore
-    /// began stays that map's.
+    /// Adds the revisions to the logs, under new ids if one map is `restored`. A number that another map has
+    /// taken since the restore began stays that map's.
     pub(crate) fn add_to(&self, logs: &mut RevisionLogs, restored: Option<&RestoredMap>) {
         for (name, number, revision) in &self.0 {
             let mut revision = Revision::clone(revision);
@@ -165,7 +167,8 @@ impl Catalog {
         newest.map_or(1, |(number, _)| number.saturating_add(1))
     }
 
-    /// The model versions that a binding keeps from being removed: the stable one, the candidate's, and that of a rollback.
+    /// The model versions that a binding keeps from being removed: the stable one, the candidate's, and that
+    /// of a rollback.
     pub(crate) fn models_held<'a>(&'a self, binding: &'a Binding) -> impl Iterator<Item = (&'a str, u32)> {
         let candidate = binding.candidate.as_ref().and_then(|candidate| candidate.binding.model());
         [binding.model(), candidate, self.previous(binding).and_then(Revision::model)].into_iter().flatten()
@@ -200,8 +203,8 @@ impl Catalog {
             .map(|(name, _)| name.as_str())
     }
 
-    /// A warning if logged revisions have scored with a model version that is removed. It names none of them: the
-    /// user who removes a model may not see its bindings.
+    /// A warning if logged revisions have scored with a model version that is removed. It names none of them:
+    /// the user who removes a model may not see its bindings.
     pub fn model_removal_warning(&self, model: &str, version: u32) -> Option<String> {
         let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
         all.filter_map(|revision| revision.live_model()).any(|scorer| scorer == (model, version)).then(|| {
@@ -227,8 +230,8 @@ impl Catalog {
         self.stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.bytes).sum()
     }
 
-    /// The map of each revision under a binding's name, from the newest. The binding's present map comes first: after the restore of
-    /// a map, another may have later revisions.
+    /// The map of each revision under a binding's name, from the newest. The binding's present map comes
+    /// first: after the restore of a map, another may have later revisions.
     pub fn maps_of_revisions(&self, name: &str) -> impl Iterator<Item = &Arc<Map>> {
         let all = self.stored.revision_logs.get(name).into_iter().flat_map(|all| all.values().rev());
         let present = self.stored.bindings.get(name).map(|binding| binding.map);

@@ -1,7 +1,8 @@
 //! Retention of revisions, by mark and sweep.
 //!
-//! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row that names it. A log that
-//! is full of named revisions takes no new one, except by a rollback, or by a forced apply, which evicts the oldest.
+//! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row
+//! that names it. A log that is full of named revisions takes no new one, except by a rollback, or by a
+//! forced apply, which evicts the oldest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +39,8 @@ pub struct SurplusRevision {
 
 /// A revision that is not stable, previous or the newest of a binding.
 struct Unused<'a> {
-    /// Its position among the revisions of its binding on its map, from 1: first those in use, then the others from the newest.
+    /// Its position among the revisions of its binding on its map, from 1: first those in use, then the
+    /// others from the newest.
     rank: usize,
     name: &'a str,
     number: u32,
@@ -162,8 +164,8 @@ impl Catalog {
         unused(before).iter().filter(is_evicted).count()
     }
 
-    /// A warning if bindings have followed an alias of a model since `before`, and so evicted revisions. It names no binding and
-    /// no map: moving an alias needs no grant on them.
+    /// A warning if bindings have followed an alias of a model since `before`, and so evicted revisions. It
+    /// names no binding and no map: moving an alias needs no grant on them.
     pub fn alias_eviction_warning(&self, before: &Catalog, model: &str) -> Option<String> {
         let has_followed = |binding: &&Arc<Binding>| {
             binding.spec.model_name() == Some(model)
@@ -178,7 +180,8 @@ impl Catalog {
         })
     }
 
-    /// A warning if a change since `before` has evicted revisions of a map, or if they take over three quarters of their limit.
+    /// A warning if a change since `before` has evicted revisions of a map, or if they take over three
+    /// quarters of their limit.
     pub fn revision_log_warning(&self, before: &Catalog, map: MapId) -> Option<String> {
         let evicted = self.evicted_since(before, &[map]);
         if evicted > 0 {

@@ -81,8 +81,8 @@ fn only_a_leader_acts() {
     bench.pass(1000, &[2]);
     assert_eq!(bench.effects(), []);
     bench.lead();
-    // It has the ages, so it acts on what it knows: node 2 was heard. Node 3 it has never heard, so that one has a
-    // timeout from now.
+    // It has the ages, so it acts on what it knows: node 2 was heard. Node 3 it has never heard, so that one
+    // has a timeout from now.
     assert_eq!(bench.commands(), [Command::Lead]);
     bench.pass(300, &[2]);
     assert_eq!(bench.commands(), []);

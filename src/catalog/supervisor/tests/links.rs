@@ -89,7 +89,8 @@ impl Network {
         }
     }
 
-    /// A primary removes the backups that it does not reach, admits the replicas that it does, and hands over its role.
+    /// A primary removes the backups that it does not reach, admits the replicas that it does, and hands over
+    /// its role.
     fn step_of_primary(&self, held: &Configuration) -> Option<Step> {
         let primary = held.primary_node().filter(|node| self.connects(*node, NodeId(1)))?;
         let is_unreached = |node| !self.connects(primary, node) && !self.dead.contains(&node);
@@ -166,7 +167,8 @@ fn a_node_that_the_others_list_only_until_its_timeout_has_no_bad_link() {
     network.bench.supervisor = Supervisor::new(NodeId(1), patient);
     network.bench.publish();
 
-    // This node has just started, and has never heard the third. The second has, and waits for it for three seconds.
+    // This node has just started, and has never heard the third. The second has, and waits for it for three
+    // seconds.
     network.down.insert(link(1, 3));
     network.run(3_000);
     assert!(network.bench.supervisor.bad_links().is_empty());

@@ -1,5 +1,5 @@
-//! A sole holder is moved, in a cluster that needs two in sync. Node 2 is primary of the partition, node 3 fell away
-//! and stayed eligible, and then node 2 falls silent.
+//! A sole holder is moved, in a cluster that needs two in sync. Node 2 is primary of the partition, node 3
+//! fell away and stayed eligible, and then node 2 falls silent.
 
 use super::bench::{Bench, cluster, fail};
 use crate::{
@@ -36,7 +36,8 @@ fn promotions(command: &Command) -> Vec<&ConfigurationChange> {
     changes.iter().filter(|change| matches!(change.step, Step::Promote { .. })).collect()
 }
 
-/// The promotions proposed since, if any. Other changes of configurations are applied; no quorum confirms anything.
+/// The promotions proposed since, if any. Other changes of configurations are applied; no quorum confirms
+/// anything.
 fn promoted(bench: &mut Bench) -> Option<(ProposalId, Command)> {
     loop {
         let mut configure = Vec::new();
@@ -130,7 +131,8 @@ fn a_holder_that_is_heard_is_not_moved_and_one_that_is_moved_is_granted_nothing(
     // Here it is again, too late: whether it is moved is not known.
     bench.pass(100, &[2, 3]);
     assert_eq!(bench.effects(), []);
-    // Nor is it when the answer is lost. A new term makes the old proposal void; until then nothing is granted.
+    // Nor is it when the answer is lost. A new term makes the old proposal void; until then nothing is
+    // granted.
     bench.outcome(proposal, Err(Error::unavailable("the answer is lost")));
     let (lead, taken_up) = bench.proposals().remove(0);
     assert_eq!(taken_up, Command::Lead);

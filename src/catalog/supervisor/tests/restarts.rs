@@ -23,8 +23,8 @@ fn start(bench: &mut Bench, id: u64) {
     bench.elsewhere(&Command::StartNode { node: durable(id), after: None, found });
 }
 
-/// Time passes, in which everything proposed is applied and the primaries do as they are asked. Returns the number of whole
-/// copies: learners that were no former holders.
+/// Time passes, in which everything proposed is applied and the primaries do as they are asked. Returns the
+/// number of whole copies: learners that were no former holders.
 pub(super) fn run(bench: &mut Bench, ms: u64, heard: &[u64]) -> usize {
     let mut copies = 0;
     for _ in 0..ms / 100 {

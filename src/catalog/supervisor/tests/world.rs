@@ -1,7 +1,7 @@
 //! Several supervisors over one catalog, with everything between them late, lost or out of date.
 //!
-//! The oracle: when a partition is taken from a sole holder, and whenever a grant arrives after that, the holder's
-//! lease for it must have ended before.
+//! The oracle: when a partition is taken from a sole holder, and whenever a grant arrives after that, the
+//! holder's lease for it must have ended before.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,5 @@
-//! The configuration of a classifier of images: timm's `pretrained_cfg`, or the `preprocessor_config.json` of transformers.
+//! The configuration of a classifier of images: timm's `pretrained_cfg`, or the `preprocessor_config.json` of
+//! transformers.
 
 use std::path::Path;
 

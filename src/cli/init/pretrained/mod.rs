@@ -1,5 +1,5 @@
-//! Reads a model directory as Hugging Face's libraries save it, and derives the manifest's `[text]` or `[image]` and its output.
-//! A configuration that the manifest cannot express is refused.
+//! Reads a model directory as Hugging Face's libraries save it, and derives the manifest's `[text]` or
+//! `[image]` and its output. A configuration that the manifest cannot express is refused.
 
 mod image;
 mod text;
@@ -64,7 +64,8 @@ pub(super) fn model_file(dir: &Path) -> Result<PathBuf> {
 }
 
 impl Pretrained {
-    /// Reads the configuration beside an ONNX file or one level up. `None` if the file is not a model of texts or images.
+    /// Reads the configuration beside an ONNX file or one level up. `None` if the file is not a model of
+    /// texts or images.
     pub(super) fn of_file(file: &Path, model: &[u8], overrides: Overrides) -> Result<Option<Self>> {
         // Loading reports what is wrong with the file.
         let Ok(graph) = Contents::read(model, Format::Onnx, &Limits::default()) else { return Ok(None) };
@@ -122,7 +123,8 @@ impl Pretrained {
         rewrite(&self.manifest(&[]), model, tokenizer, &Limits::default())
     }
 
-    /// The columns to read if none are named: those of the previous version, or else those with the longest cells.
+    /// The columns to read if none are named: those of the previous version, or else those with the longest
+    /// cells.
     pub(super) fn guess_columns(&self, table: &Table, previous: &[String]) -> Result<Vec<String>> {
         let wanted = self.sections.text.as_ref().map_or(1, |text| text.features.len());
         let mut texts =

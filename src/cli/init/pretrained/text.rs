@@ -1,4 +1,5 @@
-//! The configuration of a model of texts: that of transformers, and of sentence-transformers where it has one.
+//! The configuration of a model of texts: that of transformers, and of sentence-transformers where it has
+//! one.
 
 use std::path::Path;
 
@@ -62,7 +63,8 @@ pub(super) fn describe(
     Ok((text, output))
 }
 
-/// The activation that a cross-encoder states, which may be none. Each release of sentence-transformers has stored it elsewhere.
+/// The activation that a cross-encoder states, which may be none. Each release of sentence-transformers has
+/// stored it elsewhere.
 fn cross_activation(config: &Value, library: &Value) -> Result<Option<Option<Activation>>> {
     let stated = [
         &library["activation_fn"],
@@ -77,7 +79,8 @@ fn cross_activation(config: &Value, library: &Value) -> Result<Option<Option<Act
     }
 }
 
-/// The smaller of the tokenizer's limit and the model's positions. A tokenizer without a limit states a huge one.
+/// The smaller of the tokenizer's limit and the model's positions. A tokenizer without a limit states a huge
+/// one.
 fn longest_input(config: &Value, tokenizer: &Value) -> Result<usize> {
     let is_offset = OFFSET_POSITIONS.iter().any(|kind| config["model_type"] == *kind);
     let positions =

@@ -1,7 +1,7 @@
 //! The row of a delete.
 //!
-//! By default PostgreSQL logs only the primary key of a deleted row. Debezium fills the other columns with dummies: null, zero,
-//! or the column's default. Nothing in the event marks them.
+//! By default PostgreSQL logs only the primary key of a deleted row. Debezium fills the other columns with
+//! dummies: null, zero, or the column's default. Nothing in the event marks them.
 
 use super::image::{Image, is_added};
 use crate::decode::{Field, Fields, Input, Metadata, Old, tree::Datum};
@@ -17,8 +17,9 @@ const MAX_KEY_COLUMNS: usize = 32;
 pub(super) struct Deleted<'a> {
     metadata: &'a Metadata<'a>,
     image: &'a Image<'a>,
-    /// Whether the map has another key than the table. A delete then needs the whole row, and `where` must see it, since
-    /// several rows of the table may have that key. Otherwise the removal is right whatever the row was.
+    /// Whether the map has another key than the table. A delete then needs the whole row, and `where` must
+    /// see it, since several rows of the table may have that key. Otherwise the removal is right whatever the
+    /// row was.
     is_whole: bool,
 }
 
@@ -32,7 +33,8 @@ impl<'a> Deleted<'a> {
         if self.is_whole { Old::Row(self) } else { Old::Key(self) }
     }
 
-    /// Whether a part of the map's key or affinity is a dummy. A zero is real if any other column has a value.
+    /// Whether a part of the map's key or affinity is a dummy. A zero is real if any other column has a
+    /// value.
     fn is_dummy(&self, input: &Input) -> bool {
         let has_values = || {
             let columns = self.image.row.datum.members().iter();

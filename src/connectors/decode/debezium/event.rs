@@ -59,8 +59,8 @@ impl<'a> Event<'a> {
         Ok(Event { op, before, after, envelope: None })
     }
 
-    /// A number that does not fall from one change of a row to the next: PostgreSQL's LSN, or for other databases the time of the
-    /// commit. A flattened record has one only by `add.fields`.
+    /// A number that does not fall from one change of a row to the next: PostgreSQL's LSN, or for other
+    /// databases the time of the commit. A flattened record has one only by `add.fields`.
     pub(super) fn position(&self) -> Option<u64> {
         let names = ["__source_lsn", "__lsn", "__source_ts_ms"];
         u64::try_from(names.into_iter().find_map(|name| self.source_field(name))?.integer()?).ok()
@@ -76,7 +76,8 @@ impl<'a> Event<'a> {
         self.added_field(name).or_else(|| self.before.or(self.after)?.member(name))
     }
 
-    /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`, `__source_ts_ms`.
+    /// A field of the envelope, by the name that `add.fields` would give it: `__op`, `__table`,
+    /// `__source_ts_ms`.
     pub(super) fn added_field(&self, name: &str) -> Option<&'a Datum<'a>> {
         let envelope = self.envelope?;
         let name = name.strip_prefix("__")?;
@@ -107,7 +108,8 @@ impl Op {
     }
 }
 
-/// Whether a record is an unflattened event. A table may have columns of these names, but they hold no records.
+/// Whether a record is an unflattened event. A table may have columns of these names, but they hold no
+/// records.
 pub(super) fn is_envelope(value: &Datum<'_>) -> bool {
     let is_record = |name: &str| matches!(value.member(name), Some(Datum::Record(_)));
     value.text_of("op").is_some() && ["after", "before", "source"].into_iter().any(is_record)

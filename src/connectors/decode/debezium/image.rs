@@ -42,7 +42,8 @@ impl<'a> Image<'a> {
         input.splits().find_map(|(name, _)| self.row.datum.member(name))
     }
 
-    /// Whether a field is in the table's primary key. If the record's key does not name that, the map's key stands for it.
+    /// Whether a field is in the table's primary key. If the record's key does not name that, the map's key
+    /// stands for it.
     pub(super) fn is_primary(&self, metadata: &Metadata<'_>, input: &Input) -> bool {
         match metadata.has_key_fields() {
             true => matches!(metadata.in_key(input), Ok(Some(_))),
@@ -101,7 +102,8 @@ fn is_unavailable(value: &Datum<'_>) -> bool {
     }
 }
 
-/// Whether a value without a schema may be a decimal in Debezium's default mode. Even `"1234"` may: it is -26588.24 at scale 2.
+/// Whether a value without a schema may be a decimal in Debezium's default mode. Even `"1234"` may: it is
+/// -26588.24 at scale 2.
 fn may_be_decimal(value: &Datum<'_>) -> bool {
     match value {
         Datum::Untyped(text) => {

@@ -100,7 +100,8 @@ impl Debezium {
     }
 }
 
-/// Debezium reports a new primary key as a delete and an insert, so only other columns can move the row unnoticed.
+/// Debezium reports a new primary key as a delete and an insert, so only other columns can move the row
+/// unnoticed.
 fn update_without_before(mapping: &Mapping, metadata: &Metadata<'_>, new: &Image<'_>) -> Writes {
     let mut writes = mapping.change(metadata, Change::Update { old: Old::Unknown, new });
     if let Some(Ok(Some(written))) = &mut writes.write
@@ -116,7 +117,8 @@ fn with_delete_hint(writes: Writes) -> Writes {
     Writes { removal: writes.removal.map(|removal| removal.map_err(|error| error.hint(hint))), ..writes }
 }
 
-/// For a source without `envelope`: adds that remedy to the error for a record, if the record is a change event.
+/// For a source without `envelope`: adds that remedy to the error for a record, if the record is a change
+/// event.
 pub(super) fn explain(error: Error, value: &Datum<'_>) -> Error {
     if event::is_envelope(value) { error.hint(ENVELOPE_HINT) } else { error }
 }

@@ -33,7 +33,8 @@ pub(super) struct Message<'a> {
 }
 
 impl ProtobufReader {
-    /// Fails if the descriptor set is invalid, lacks the message `name`, or the message lacks a required field.
+    /// Fails if the descriptor set is invalid, lacks the message `name`, or the message lacks a required
+    /// field.
     pub(super) fn new(mapping: &Mapping, descriptor_set: &[u8], name: &str) -> Result<Self> {
         let pool = pool(descriptor_set)?;
         let descriptor = pool.get_message_by_name(name).ok_or_else(|| no_message(&pool, name))?;
@@ -57,7 +58,8 @@ impl ProtobufReader {
         Ok(Message { reader: self, message })
     }
 
-    /// Strips Confluent's prefix: a zero, which no message begins with, the schema id, and the message indexes.
+    /// Strips Confluent's prefix: a zero, which no message begins with, the schema id, and the message
+    /// indexes.
     fn payload<'r>(&self, record: &'r [u8]) -> Result<&'r [u8]> {
         match record {
             [0, _, _, _, _, rest @ ..] => self.skip_indexes(rest),
@@ -65,8 +67,8 @@ impl ProtobufReader {
         }
     }
 
-    /// Skips the indexes that locate a message's type in its file, and fails if they are those of another type. Their count and
-    /// the indexes are zigzag varints, and a count of 0 stands for `[0]`.
+    /// Skips the indexes that locate a message's type in its file, and fails if they are those of another
+    /// type. Their count and the indexes are zigzag varints, and a count of 0 stands for `[0]`.
     pub(super) fn skip_indexes<'r>(&self, bytes: &'r [u8]) -> Result<&'r [u8]> {
         let mut rest = bytes;
         let mut next_is = |number: u64| decode_varint(&mut rest).is_ok_and(|zigzag| zigzag == number << 1);

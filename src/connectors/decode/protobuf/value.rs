@@ -65,8 +65,8 @@ fn key_text(key: &MapKey) -> String {
     key.as_str().map_or_else(|| json(&key.clone().into(), &Kind::String).to_string(), str::to_owned)
 }
 
-/// A `Timestamp` as a time, a wrapper such as `DoubleValue` as its value, and a `Struct` as its JSON. Any other message is an
-/// object of the fields that are set.
+/// A `Timestamp` as a time, a wrapper such as `DoubleValue` as its value, and a `Struct` as its JSON. Any
+/// other message is an object of the fields that are set.
 pub(super) fn message(message: &DynamicMessage) -> Field<'_> {
     let descriptor = message.descriptor();
     match (descriptor.full_name().strip_prefix("google.protobuf."), descriptor.get_field(1)) {

@@ -14,7 +14,8 @@ const TYPES: [&str; 12] = [
     "struct", "string", "int64", "int32", "int16", "int8", "double", "float", "boolean", "bytes", "array",
     "map",
 ];
-/// The most steps to apply a schema, which is visited again for each element of an array. A copied byte is a step too.
+/// The most steps to apply a schema, which is visited again for each element of an array. A copied byte is a
+/// step too.
 const MAX_STEPS: usize = 16 << 20;
 
 /// Parses JSON. Connect's wrapper gives its payload, with the types and defaults of its schema.
@@ -24,7 +25,8 @@ pub(crate) fn parse(text: &[u8]) -> Result<Datum<'_>> {
     take_payload(&mut datum).unwrap_or(Ok(datum))
 }
 
-/// Like [`parse`], but none unless the text is Connect's wrapper. Most other records are told by their first bytes.
+/// Like [`parse`], but none unless the text is Connect's wrapper. Most other records are told by their first
+/// bytes.
 pub(in crate::decode) fn parse_wrapped(text: &[u8]) -> Option<Result<Datum<'_>>> {
     let members = text.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
     let has_schema = || str::from_utf8(members).is_ok_and(|members| members.contains(r#""schema""#));
@@ -97,7 +99,8 @@ impl Steps {
         Ok(())
     }
 
-    /// Applies the schema of a struct's field, which is usually the member at `expected`. An absent member gets its default.
+    /// Applies the schema of a struct's field, which is usually the member at `expected`. An absent member
+    /// gets its default.
     fn apply_field<'a>(
         &mut self,
         field: &Datum<'a>,

@@ -1,4 +1,5 @@
-//! The logical types of Avro, Kafka Connect and Debezium: what a schema says that a number or some bytes stand for.
+//! The logical types of Avro, Kafka Connect and Debezium: what a schema says that a number or some bytes
+//! stand for.
 
 use super::{Datum, EXACT_BELOW};
 use embergrid_base::{row::Scalar, types::Timestamp};
@@ -25,7 +26,8 @@ pub(crate) enum Logical {
 }
 
 impl Logical {
-    /// The type of Avro's `logicalType`, or of Connect's `name`. Values of other types are read as they are stored.
+    /// The type of Avro's `logicalType`, or of Connect's `name`. Values of other types are read as they are
+    /// stored.
     pub(crate) fn named(name: &str, scale: i64) -> Option<Self> {
         let packages = ["org.apache.kafka.connect.data", "io.debezium.time", "io.debezium.data"];
         Some(match packages.iter().find_map(|package| name.strip_prefix(package)).unwrap_or(name) {
@@ -45,7 +47,8 @@ impl Logical {
         })
     }
 
-    /// The value that `stored` stands for. As in Avro, a logical type that does not fit the stored type is ignored.
+    /// The value that `stored` stands for. As in Avro, a logical type that does not fit the stored type is
+    /// ignored.
     pub(crate) fn apply(self, stored: Datum<'_>) -> Datum<'_> {
         self.convert(&stored).unwrap_or(stored)
     }

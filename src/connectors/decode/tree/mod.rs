@@ -99,7 +99,8 @@ impl<'a> Datum<'a> {
         size_of::<Member<'_>>() + content
     }
 
-    /// Follows an input's path through records and arrays. Returns the last value, and the steps that remain within it.
+    /// Follows an input's path through records and arrays. Returns the last value, and the steps that remain
+    /// within it.
     pub(super) fn find<'i>(&self, input: &'i Input) -> Option<(&Self, &'i [Step])> {
         if input.path.len() > 1
             && let Some(exact) = self.member(&input.name)

@@ -92,7 +92,8 @@ impl<'a> Planner<'a> {
         true
     }
 
-    /// Turns from a deleted file that is read to a longer one at its path, as rsync leaves it, without waiting for late writes.
+    /// Turns from a deleted file that is read to a longer one at its path, as rsync leaves it, without
+    /// waiting for late writes.
     fn find_replacement(&mut self, entry: &mut Entry, file: &File) -> Option<()> {
         if file.place != Place::Deleted
             || file.version != entry.mark.version
@@ -122,8 +123,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether a file has the content up to an offset, with a line break just before or after it. The last record of an
-    /// object or a compressed file needs none, so a longer version may have changed that record.
+    /// Whether a file has the content up to an offset, with a line break just before or after it. The last
+    /// record of an object or a compressed file needs none, so a longer version may have changed that record.
     fn has_line_break(&mut self, file: &Arc<File>, position: Offset) -> Option<bool> {
         let append = |offset, byte| {
             let mut checksum = Checksum::at(offset);
@@ -148,7 +149,8 @@ impl<'a> Planner<'a> {
         files
     }
 
-    /// Tries the other files with the entry's fingerprint. Returns whether the search is over for this listing.
+    /// Tries the other files with the entry's fingerprint. Returns whether the search is over for this
+    /// listing.
     fn find_successor(&mut self, entry: &mut Entry) -> bool {
         let mut is_unsure = self.listing.unreadable.contains(&entry.mark.inode);
         for file in self.candidates(entry) {
@@ -231,7 +233,8 @@ impl<'a> Planner<'a> {
         self.claim(file);
     }
 
-    /// Handles an entry that no file continues. A split with unread records stays open: it is the durable record of the loss.
+    /// Handles an entry that no file continues. A split with unread records stays open: it is the durable
+    /// record of the loss.
     fn miss(&mut self, entry: &mut Entry) {
         if let Some(split) = &mut entry.split
             && let Some(mark) = split.farewell.take()
@@ -269,8 +272,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Reports a finished log that went while no task held it. Retention deletes the oldest rotations first, so a rotation
-    /// counts only if no known file is left.
+    /// Reports a finished log that went while no task held it. Retention deletes the oldest rotations first,
+    /// so a rotation counts only if no known file is left.
     fn report_gap(&mut self, entry: &mut Entry, are_all_gone: bool) {
         if !self.listing.is_blind()
             && std::mem::take(&mut entry.is_unaccounted)

@@ -1,7 +1,9 @@
-//! Matches a listing with the registry: which file continues which, and which are new. It reads only through [`Contents`].
+//! Matches a listing with the registry: which file continues which, and which are new. It reads only through
+//! [`Contents`].
 //!
-//! A file continues a known one if it has the same fingerprint, and the same checksum where reading stopped. That one rule
-//! covers appends, renames, `copytruncate`, compression and rsync. The inode only says which file to try first.
+//! A file continues a known one if it has the same fingerprint, and the same checksum where reading stopped.
+//! That one rule covers appends, renames, `copytruncate`, compression and rsync. The inode only says which
+//! file to try first.
 
 mod known;
 mod rotations;
@@ -76,7 +78,8 @@ struct Planner<'a> {
     free: BTreeMap<(u64, u32, u64), &'a Arc<File>>,
     /// The versions of the files that are known as copies.
     copies: BTreeSet<u64>,
-    /// The fingerprints of the entries whose fate is open. A free file with one of them may yet continue that entry.
+    /// The fingerprints of the entries whose fate is open. A free file with one of them may yet continue that
+    /// entry.
     undecided: BTreeSet<u64>,
     /// Fingerprint and path of the superseded entries.
     superseded: BTreeSet<(u64, u32)>,

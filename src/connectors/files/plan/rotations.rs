@@ -29,8 +29,8 @@ impl<'a> Rotations<'a> {
         rotations
     }
 
-    /// Whether a file follows a known rotation that is named alike. If no file of its log is known, as when that was empty, it
-    /// must have been written since the source started.
+    /// Whether a file follows a known rotation that is named alike. If no file of its log is known, as when
+    /// that was empty, it must have been written since the source started.
     pub(super) fn was_missed(&self, file: &File) -> bool {
         let Some((log, infix)) = self.listing.log_of(file) else { return false };
         let Some(known) = self.oldest.get(log) else {

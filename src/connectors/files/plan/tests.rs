@@ -110,7 +110,8 @@ impl World {
     }
 }
 
-/// Checks the records and the last findings, with open and with finished files, with and without restarts between the steps.
+/// Checks the records and the last findings, with open and with finished files, with and without restarts
+/// between the steps.
 #[track_caller]
 fn check(steps: &[&[Stored]], records: &str, findings: &[Finding]) {
     for (releases, restarts) in [(false, false), (true, false), (true, true), (false, true)] {

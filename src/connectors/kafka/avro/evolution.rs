@@ -14,7 +14,8 @@ use embergrid_base::row::Scalar;
 impl Schema {
     /// Adds to each record the fields that it has in `later`, by an alias or else by a default.
     ///
-    /// A field is added once. So if versions are passed oldest first, no new version changes the value of an old record's field.
+    /// A field is added once. So if versions are passed oldest first, no new version changes the value of an
+    /// old record's field.
     pub(in crate::kafka) fn add_fields_of(&mut self, later: &Schema) {
         let mut defaults = Defaults { schema: later, depth: 0, steps: 0 };
         for (name, defined) in &mut self.named {
@@ -38,7 +39,8 @@ impl Schema {
     }
 }
 
-/// Converts the defaults of one schema. A record's default takes in those of its fields, so it may be cyclic or grow exponentially.
+/// Converts the defaults of one schema. A record's default takes in those of its fields, so it may be cyclic
+/// or grow exponentially.
 struct Defaults<'a> {
     schema: &'a Schema,
     depth: usize,
@@ -53,7 +55,8 @@ impl Defaults<'_> {
         self.try_value(of, json).unwrap_or(Datum::Invalid("a default that does not fit its type"))
     }
 
-    /// None if the outermost value has another type. Nested values do not count, so that unions need no backtracking.
+    /// None if the outermost value has another type. Nested values do not count, so that unions need no
+    /// backtracking.
     fn try_value(&mut self, of: &Type, json: &Value) -> Option<Datum<'static>> {
         self.steps += 1 + json.as_str().map_or(0, str::len) / STEP_BYTES;
         if self.depth > MAX_DEPTH || self.steps > MAX_VALUES {

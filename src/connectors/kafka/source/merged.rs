@@ -15,7 +15,8 @@ use embergrid_api::resource::warning::WarningKind;
 use embergrid_base::types::{Offset, Result, SplitId};
 use embergrid_core::ingest::Tail;
 
-/// During a backlog, all partitions are polled at this interval in microseconds, and in between only the wanted ones.
+/// During a backlog, all partitions are polled at this interval in microseconds, and in between only the
+/// wanted ones.
 const SCAN_US: u64 = 10_000;
 /// The longest pause. A new high watermark wakes no one.
 const PAUSE_US: u64 = 100_000;
@@ -80,7 +81,8 @@ impl<'a> MergedForwarder<'a> {
         }
     }
 
-    /// Reads a chunk of each split that has capacity, and passes on the records that are due. Returns whether any split has advanced.
+    /// Reads a chunk of each split that has capacity, and passes on the records that are due. Returns whether
+    /// any split has advanced.
     async fn read(&mut self, splits: Vec<SplitId>, scanned_us: u64) -> Fallible<bool> {
         let mut has_read = false;
         for id in splits {

@@ -36,8 +36,8 @@ use embergrid_core::catalog::{Seek, SplitChange};
 const METADATA_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Records are written only this soon after the topic's id was verified. librdkafka follows a re-created topic silently, but
-/// its fetch fails first, and it then backs off for 500 ms.
+/// Records are written only this soon after the topic's id was verified. librdkafka follows a re-created
+/// topic silently, but its fetch fails first, and it then backs off for 500 ms.
 const VERIFIED_FOR_US: u64 = 100_000;
 
 /// Reads this node's partitions. The home task also opens the splits.
@@ -206,8 +206,8 @@ impl KafkaSource<'_> {
         Ok(decoder.key_check.map(KeyCheck::resumed))
     }
 
-    /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The consumer does not
-    /// notice that, since it starts at the least watermark.
+    /// Fails if a partition ends before a watermark: its next records would be skipped as repeats. The
+    /// consumer does not notice that, since it starts at the least watermark.
     async fn check_ends(&self, reader: &Reader, partitions: &Partitions) -> Fallible<()> {
         for (&number, partition) in partitions {
             let is_short = |end: &u64| *end < partition.writer.furthest().major;
@@ -288,7 +288,8 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Checks that the topic was neither re-created nor truncated, unless that was just done and nothing has failed.
+    /// Checks that the topic was neither re-created nor truncated, unless that was just done and nothing has
+    /// failed.
     async fn verify(&mut self, has_failed: bool) -> Fallible<()> {
         let now_us = self.source.task.mono_us();
         if self.verified_until_us <= now_us || has_failed {

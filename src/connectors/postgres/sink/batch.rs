@@ -11,7 +11,8 @@ use crate::postgres::{
 };
 use embergrid_base::types::{Error, Result};
 
-/// After so many refused rows in succession, rows are tried singly. Bisection would take two statements for each.
+/// After so many refused rows in succession, rows are tried singly. Bisection would take two statements for
+/// each.
 const LONG_STREAK: usize = 3;
 
 /// Keeps the last `count` items of each key, in order.
@@ -26,8 +27,8 @@ pub(super) fn last_of_each_key<T>(items: Vec<T>, count: usize, key: impl Fn(&T) 
     items.into_iter().filter(|_| is_last.pop() == Some(true)).collect()
 }
 
-/// Runs a statement. Returns the index of each row that was refused, in order,
-/// with the reason. They are found by bisection under savepoints, so the transaction goes on with all other rows.
+/// Runs a statement. Returns the index of each row that was refused, in order, with the reason. They are
+/// found by bisection under savepoints, so the transaction goes on with all other rows.
 pub(super) async fn execute(
     session: &Session,
     statement: &Statement,

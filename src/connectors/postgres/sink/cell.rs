@@ -1,4 +1,5 @@
-//! The values of a statement's parameters. Numbers go in binary where the table has their type, and all else as text.
+//! The values of a statement's parameters. Numbers go in binary where the table has their type, and all else
+//! as text.
 
 use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};

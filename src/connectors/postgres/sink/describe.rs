@@ -7,7 +7,8 @@ use crate::postgres::{
 };
 use embergrid_base::types::Result;
 
-/// An expression for the names and types of the columns of the table `$1`, by which a sink notices `ALTER TABLE`.
+/// An expression for the names and types of the columns of the table `$1`, by which a sink notices
+/// `ALTER TABLE`.
 pub(super) fn signature_sql() -> String {
     format!(
         "ARRAY(SELECT concat_ws(':', attname, atttypid, atttypmod) FROM pg_attribute \
@@ -47,8 +48,8 @@ pub(super) async fn declared_types(session: &Session, table: &Table) -> Result<V
     rows.iter().map(|row| Ok((row.try_get(0).map_err(failed)?, row.try_get(1).map_err(failed)?))).collect()
 }
 
-/// The table after `UPDATE` or `FROM`: with its partitions or, in TimescaleDB, its chunks. The rows of other tables that inherit
-/// from it are not the sink's.
+/// The table after `UPDATE` or `FROM`: with its partitions or, in TimescaleDB, its chunks. The rows of other
+/// tables that inherit from it are not the sink's.
 pub(super) async fn own_rows(session: &Session, table: &Table) -> Result<String> {
     const TIMESCALE: &str = "SELECT 1 FROM pg_extension WHERE extname = 'timescaledb'";
     const HYPERTABLE: &str = "SELECT 1 FROM timescaledb_information.hypertables JOIN pg_namespace n ON nspname = hypertable_schema \

@@ -8,7 +8,8 @@ use embergrid_base::types::{Error, Result};
 pub(super) struct TableKey {
     /// The table has one row for each value of these columns.
     pub(super) columns: Vec<String>,
-    /// The further columns of their unique index, such as the time of a partitioned table. A row moves when these change.
+    /// The further columns of their unique index, such as the time of a partitioned table. A row moves when
+    /// these change.
     pub(super) placement: Vec<String>,
 }
 
@@ -18,7 +19,8 @@ pub(super) struct Candidates<'a> {
     pub(super) table: &'a str,
     /// The columns of each unique index that `ON CONFLICT` can use, and whose columns the sink all writes.
     pub(super) indexes: &'a [Vec<String>],
-    /// The columns by which the table or its partitions are partitioned. PostgreSQL demands them in every unique index.
+    /// The columns by which the table or its partitions are partitioned. PostgreSQL demands them in every
+    /// unique index.
     pub(super) partitioning: &'a [String],
     /// The map's key, and then its affinity.
     pub(super) map_key: &'a [String],

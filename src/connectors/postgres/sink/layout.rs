@@ -28,8 +28,8 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// The type of the array in which its values are sent. Formatting and parsing floats would take most of a sink's time.
-    /// Keys are always text, as a mirror reads them back.
+    /// The type of the array in which its values are sent. Formatting and parsing floats would take most of a
+    /// sink's time. Keys are always text, as a mirror reads them back.
     pub(super) fn parameter_type(&self) -> Type {
         match self.kind {
             kind if self.is_key || self.type_name != type_name(kind) => Type::TEXT_ARRAY,
@@ -96,7 +96,8 @@ impl Layout {
         Layout { keys: columns.iter().filter(|column| column.is_key).count(), columns }
     }
 
-    /// A warning of the columns that a table lacks. Fails if one differs only in case, as after a `CREATE TABLE` without quotes.
+    /// A warning of the columns that a table lacks. Fails if one differs only in case, as after a
+    /// `CREATE TABLE` without quotes.
     pub(super) fn omissions(&self, table: &Table) -> Result<Option<String>> {
         let names = || self.columns.iter().map(|column| column.name.as_str());
         let omitted: Vec<_> = names().filter(|name| table.column(name).is_none()).collect();
@@ -148,7 +149,8 @@ impl Layout {
     }
 }
 
-/// The map's key for the cells of a primary key; none if the map cannot have it, or if the text does not tell its type.
+/// The map's key for the cells of a primary key; none if the map cannot have it, or if the text does not tell
+/// its type.
 pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<&str>]) -> Option<Key> {
     let key = (*cells.first()?)?;
     let affinity = cells.get(1).copied().flatten().map(str::as_bytes);

@@ -1,8 +1,8 @@
 //! Mark and sweep: a mirror drops the rows that a snapshot lacks.
 //!
-//! From the beginning of a partition's snapshot, the key of each row that is written there is marked in `embergrid_sink_marks`.
-//! At the end, the unmarked rows of those partitions are deleted. Marks and partitions commit with the rows and the checkpoint, so
-//! another task can finish the sweep.
+//! From the beginning of a partition's snapshot, the key of each row that is written there is marked in
+//! `embergrid_sink_marks`. At the end, the unmarked rows of those partitions are deleted. Marks and
+//! partitions commit with the rows and the checkpoint, so another task can finish the sweep.
 
 use std::collections::BTreeSet;
 
@@ -100,7 +100,8 @@ impl Mirror {
             self.has_stale_rows = true;
             return self.clear(session).await;
         }
-        // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, for the marks have no statistics.
+        // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, for the marks have no
+        // statistics.
         let declare = format!(
             "DECLARE unmarked NO SCROLL CURSOR FOR SELECT {} FROM (SELECT {} FROM {} EXCEPT SELECT {} FROM {} WHERE sink = '{}') AS rest",
             list(keys, |_, key| format!("{}::text", quote(&key.name))),

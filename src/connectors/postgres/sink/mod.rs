@@ -51,7 +51,8 @@ const RETRIED_CHANGES: usize = 8;
 
 /// The settings of each transaction of a sink.
 const TRANSACTION: &str = concat!(
-    // The server ends the transaction of a task that has stalled, and so frees the checkpoint for its successor.
+    // The server ends the transaction of a task that has stalled, and so frees the checkpoint for its
+    // successor.
     "SET LOCAL idle_in_transaction_session_timeout = '10s'; SET LOCAL lock_timeout = '30s';",
     // A deferred constraint would fail the commit, where no row can be blamed.
     "SET CONSTRAINTS ALL IMMEDIATE;",
@@ -59,7 +60,8 @@ const TRANSACTION: &str = concat!(
     "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
 );
 
-/// Checks that the tables exist or can be created, and that they can be written. Returns the warnings about the target.
+/// Checks that the tables exist or can be created, and that they can be written. Returns the warnings about
+/// the target.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
@@ -119,7 +121,8 @@ pub(crate) async fn open_target(
     Ok(Box::new(TableTarget { session, sink, id, tables, mirror, tells_rivals, sequence: 0, is_open: false }))
 }
 
-/// Fails if the sink has committed to another table of this name since its last reset, unless a user has accepted that.
+/// Fails if the sink has committed to another table of this name since its last reset, unless a user has
+/// accepted that.
 async fn require_same_table(session: &Session, sink: &SinkDefinition, tables: &Tables) -> Fallible<()> {
     let replaced = format!(
         "SELECT 1 FROM {} WHERE id = $1 AND generation = {} AND target::oid <> '{}'",
@@ -146,7 +149,8 @@ struct TableTarget {
     id: String,
     tables: Tables,
     mirror: Option<Mirror>,
-    /// Whether the table tells the affinities of its rows. That ends when its column alters one by more than its case.
+    /// Whether the table tells the affinities of its rows. That ends when its column alters one by more than
+    /// its case.
     tells_rivals: bool,
     /// The sequence number that was last read or committed.
     sequence: i64,
@@ -218,7 +222,8 @@ impl TableTarget {
         Ok((checkpoint.sequence > 0).then_some(checkpoint))
     }
 
-    /// Opens a transaction unless one is open. It locks the checkpoint first, so that a stale task never locks a row.
+    /// Opens a transaction unless one is open. It locks the checkpoint first, so that a stale task never
+    /// locks a row.
     async fn begin(&mut self) -> Result<()> {
         if self.is_open {
             return Ok(());
@@ -232,7 +237,8 @@ impl TableTarget {
         );
         let row =
             self.session.rows(&lock, &[&self.tables.target, &self.id]).await?.pop().ok_or_else(superseded)?;
-        // The statements would go on with any table of that name. The next attempt decides whether the sink fails.
+        // The statements would go on with any table of that name. The next attempt decides whether the sink
+        // fails.
         if row.try_get::<_, Option<u32>>(2).map_err(failed)? != Some(self.tables.target_id) {
             return Err(table_gone(&self.sink));
         }
@@ -295,8 +301,8 @@ impl TableTarget {
         Ok(rejected)
     }
 
-    /// Writes the last change of each key. If the table refuses some, their keys go through their last changes in order: an
-    /// earlier one may be valid, or free a unique value.
+    /// Writes the last change of each key. If the table refuses some, their keys go through their last
+    /// changes in order: an earlier one may be valid, or free a unique value.
     async fn write_changes(&self, mut changes: Vec<Change>) -> Result<Vec<Rejected>> {
         changes.retain(|change| change.op != Op::Delete || self.mirror.is_some());
         // Each change may be another row of the table.
@@ -320,7 +326,8 @@ impl TableTarget {
         Ok(outcomes.into_values().flatten().collect())
     }
 
-    /// Writes changes in one statement for each kind. If the table has a stable key, they are of distinct rows.
+    /// Writes changes in one statement for each kind. If the table has a stable key, they are of distinct
+    /// rows.
     async fn write_together(&self, changes: Vec<Change>) -> Result<Vec<Rejected>> {
         let (deletes, upserts): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.op == Op::Delete);

@@ -15,8 +15,8 @@ pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)
     })
 }
 
-/// The effect of a type, as `format_type` writes it, on precise values of a kind. A type with only a narrower range or length
-/// has none: the server refuses what exceeds it.
+/// The effect of a type, as `format_type` writes it, on precise values of a kind. A type with only a narrower
+/// range or length has none: the server refuses what exceeds it.
 fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
     let name = declared.split(['(', ' ', '[']).next()?;
     // The digits after the point are the last modifier: `numeric(10,2)`, `timestamp(0)`.

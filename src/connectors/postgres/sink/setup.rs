@@ -22,8 +22,9 @@ use embergrid_base::types::{Error, Result};
 /// The comment of a table that a sink has created. Only such a table gets new columns.
 const MANAGED: &str = "Created by an Embergrid sink, which adds the new columns of its map.";
 
-/// `sequence` is 0 before the first commit. `sweeping` lists the partitions of a mirror whose snapshot has begun. `target` is
-/// the table of the last commit: a `regclass` is an OID, but is dumped and restored by name.
+/// `sequence` is 0 before the first commit. `sweeping` lists the partitions of a mirror whose snapshot has
+/// begun. `target` is the table of the last commit: a `regclass` is an OID, but is dumped and restored by
+/// name.
 const CHECKPOINTS: &str = "(id text PRIMARY KEY, name text NOT NULL, generation bigint NOT NULL DEFAULT 0, \
      sequence bigint NOT NULL DEFAULT 0, token text NOT NULL DEFAULT '', \
      sweeping integer[] NOT NULL DEFAULT '{}', target regclass, committed_at timestamptz)";
@@ -123,7 +124,8 @@ fn event_time(sink: &SinkDefinition) -> Option<&str> {
     Some(&map.schema()?.columns()[map.time_column()?].name)
 }
 
-/// A mirror needs the map's key and affinity in the table: they tell which row a removal means, and its partition.
+/// A mirror needs the map's key and affinity in the table: they tell which row a removal means, and its
+/// partition.
 fn choose_key(spec: &SinkSpec, layout: &Layout, candidates: &Candidates<'_>) -> Result<TableKey> {
     let Candidates { table, map_key, .. } = *candidates;
     let require = |columns: &[String], hint: &'static str| match columns

@@ -9,8 +9,8 @@ use super::{
 use crate::postgres::table::quote;
 use embergrid_base::{row::Scalar, types::Error};
 
-/// SQL that takes an array for each of the first columns of a layout. It is never prepared under a name, as a connection pooler
-/// may give each transaction another session.
+/// SQL that takes an array for each of the first columns of a layout. It is never prepared under a name, as a
+/// connection pooler may give each transaction another session.
 pub(super) struct Statement {
     /// The statement's steps, which succeed or fail together.
     pub(super) steps: Vec<String>,
@@ -28,7 +28,8 @@ impl Statement {
         }
     }
 
-    /// Deletes by the map's key and affinity, whatever the table's key is: another row may have taken that over.
+    /// Deletes by the map's key and affinity, whatever the table's key is: another row may have taken that
+    /// over.
     pub(super) fn delete(layout: &Layout, own_rows: &str) -> Self {
         let keys = layout.key_columns();
         Self::new(
@@ -37,11 +38,12 @@ impl Statement {
         )
     }
 
-    /// Selects the key and the affinity, as text, of the stored rows that have a given key with another affinity. None unless the
-    /// table has both columns, and is keyed by the first. `declared` has the name and the type of each column.
+    /// Selects the key and the affinity, as text, of the stored rows that have a given key with another
+    /// affinity. None unless the table has both columns, and is keyed by the first. `declared` has the name
+    /// and the type of each column.
     ///
-    /// A type such as `uuid` normalizes text. So the key is returned as it was given, and the affinity in each of its [`spellings`].
-    /// A row of nulls says that those miss a given affinity.
+    /// A type such as `uuid` normalizes text. So the key is returned as it was given, and the affinity in
+    /// each of its [`spellings`]. A row of nulls says that those miss a given affinity.
     pub(super) fn find_rivals(
         layout: &Layout,
         table_key: &TableKey,
@@ -103,7 +105,8 @@ impl Upsert<'_> {
         Statement { required, ..Statement::new(steps.collect(), &self.layout.columns) }
     }
 
-    /// Updates the rows whose placement has changed, which the insert would not find. They keep the table's other columns.
+    /// Updates the rows whose placement has changed, which the insert would not find. They keep the table's
+    /// other columns.
     fn move_rows(&self, own_rows: &str) -> String {
         let TableKey { columns, placement } = self.key;
         let compare = |columns: &[String], operator: &str| {
@@ -127,7 +130,8 @@ impl Upsert<'_> {
             .join(", ")
     }
 
-    /// The rows of the parameters, one for each key of the table. The server compares them, as only it knows its types' equality.
+    /// The rows of the parameters, one for each key of the table. The server compares them, as only it knows
+    /// its types' equality.
     fn rows(&self) -> String {
         let columns = &self.layout.columns;
         let key = &self.key.columns;
@@ -144,7 +148,8 @@ impl Upsert<'_> {
         )
     }
 
-    /// The event time, if many rows of the map share one of the table. Neither a snapshot nor a late label comes in its order.
+    /// The event time, if many rows of the map share one of the table. Neither a snapshot nor a late label
+    /// comes in its order.
     fn deciding_time(&self) -> Option<String> {
         self.time
             .filter(|_| self.map_key.first().is_some_and(|key| !self.key.columns.contains(key)))
@@ -165,7 +170,8 @@ fn spellings(value: &str) -> String {
     format!("ARRAY[{value}::text, upper({value}::text)]")
 }
 
-/// A select list of one array for each column. There the arrays are read in step; in `FROM`, each would first be copied.
+/// A select list of one array for each column. There the arrays are read in step; in `FROM`, each would first
+/// be copied.
 fn unnest(columns: &[Output]) -> String {
     list(columns, |number, column| format!("unnest(${number})::{}", column.type_name))
 }

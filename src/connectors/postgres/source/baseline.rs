@@ -1,4 +1,5 @@
-//! Decides on a resync: a new snapshot, for the changes of a table that the stream does not carry row by row. It does no I/O.
+//! Decides on a resync: a new snapshot, for the changes of a table that the stream does not carry row by row.
+//! It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +9,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{members::Member, reading::Reading, snapshot::Inserts};
 use crate::decode::Part;
 
-/// The state of the table that the map was last brought in line with. The stream has carried all row changes since.
+/// The state of the table that the map was last brought in line with. The stream has carried all row changes
+/// since.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Baseline {
     pub(super) fingerprint: Fingerprint,
     /// The source's fields that the table had when it was last described. Losing one fails the source.
     pub(super) fields: BTreeSet<String>,
-    /// The resource version that has failed for a lost field. A later one, as after `resume`, accepts the loss.
+    /// The resource version that has failed for a lost field. A later one, as after `resume`, accepts the
+    /// loss.
     pub(super) failed_version: Option<u64>,
     /// Whether the source began with the table's rows, and not at `latest`.
     pub(super) has_history: bool,
@@ -35,7 +38,8 @@ pub(super) struct Fingerprint {
     streams_truncates: bool,
     /// The hash of `where`, and of the numbers of the columns that it and the key read.
     filter: u64,
-    /// A hash of each column that is read, one of `columns`, one of `label_delay`, and one of each label of an event.
+    /// A hash of each column that is read, one of `columns`, one of `label_delay`, and one of each label of
+    /// an event.
     values: BTreeSet<u64>,
     /// The `link`, `file`, `definition` and `selection` of each [`Member`].
     members: BTreeMap<u32, (i64, u32, i64, i64)>,
@@ -57,7 +61,8 @@ pub(super) enum Divergence {
 pub(super) enum Policy {
     /// The rows that the stream may have missed are inserted.
     Copy,
-    /// Of the events that the map lacks, only those of new members are inserted. Any other may have been removed.
+    /// Of the events that the map lacks, only those of new members are inserted. Any other may have been
+    /// removed.
     Extend,
     /// A row that the map lacks may be older than the source: only the others are written.
     Refresh,
@@ -119,7 +124,8 @@ impl Baseline {
         self.members().filter(|id| !now.members.contains_key(id)).count()
     }
 
-    /// Whether the stream may have missed changes of a member, because it was attached or published after the baseline.
+    /// Whether the stream may have missed changes of a member, because it was attached or published after the
+    /// baseline.
     pub(super) fn has_gap(&self, member: &Member) -> bool {
         match self.fingerprint.members.get(&member.id) {
             Some((link, ..)) => *link != member.link,
@@ -127,7 +133,8 @@ impl Baseline {
         }
     }
 
-    /// Whether a member was created after the baseline, and published later still. The stream leaves its rows to the resync.
+    /// Whether a member was created after the baseline, and published later still. The stream leaves its rows
+    /// to the resync.
     pub(super) fn is_unread(&self, member: &Member) -> bool {
         self.has_gap(member) && member.is_native && !self.fingerprint.members.contains_key(&member.id)
     }
@@ -178,8 +185,8 @@ impl Baseline {
 }
 
 impl Drift {
-    /// The snapshot that is due, and the difference that will remain. It inserts no more than it must, since the map may lack a
-    /// row because that was removed or erased.
+    /// The snapshot that is due, and the difference that will remain. It inserts no more than it must, since
+    /// the map may lack a row because that was removed or erased.
     pub(super) fn remedy(self, policy: Policy, has_erasures: bool) -> (Option<Inserts>, Option<Divergence>) {
         let is_incomplete = self.has_missed_rows || !self.gaps.is_empty();
         match policy {

@@ -1,4 +1,5 @@
-//! Decodes the messages of `pgoutput`: it follows transactions, numbers their changes, and passes them to the [`Reconciler`].
+//! Decodes the messages of `pgoutput`: it follows transactions, numbers their changes, and passes them to the
+//! [`Reconciler`].
 
 use bytes::Buf;
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
@@ -39,7 +40,8 @@ pub(super) struct Changes<'a> {
     pub(super) begun: Vec<u32>,
     /// The commit time of the latest transaction.
     pub(super) time: Option<Timestamp>,
-    /// Whether a change was passed that only a resync can apply. That must be recorded before any watermark passes it.
+    /// Whether a change was passed that only a resync can apply. That must be recorded before any watermark
+    /// passes it.
     pub(super) is_stale: bool,
     /// Whether one such change may have given its row a new key.
     pub(super) has_missed_rows: bool,
@@ -195,7 +197,8 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Turns the next deletes of a committed transaction into records. After the last, the transaction is over.
+    /// Turns the next deletes of a committed transaction into records. After the last, the transaction is
+    /// over.
     pub(super) fn release_deletes(&mut self) -> Result<()> {
         let Some(Transaction { commit_lsn, end_lsn: Some(end_lsn), .. }) = self.transaction else {
             return Ok(());

@@ -173,7 +173,8 @@ fn without_old_rows<'r>(reading: &'r Reading<'_>) -> impl Iterator<Item = &'r Me
     })
 }
 
-/// Warns if an update that makes a row pass `where` cannot be told from the update of an event that has expired or was erased.
+/// Warns if an update that makes a row pass `where` cannot be told from the update of an event that has
+/// expired or was erased.
 fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
     let mapping = &reading.mapping;
     if !mapping.puts_events || !mapping.is_key_a_field() || reading.publication.omits("update") {
@@ -257,7 +258,8 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
     )))
 }
 
-/// Warns of the fields that the table lacks now. Records from before a rename still have them, and so show nothing.
+/// Warns of the fields that the table lacks now. Records from before a rename still have them, and so show
+/// nothing.
 pub(super) fn absent_columns(reading: &Reading<'_>) -> Option<String> {
     let mapping = &reading.mapping;
     let layout = reading.table_layout();

@@ -1,10 +1,11 @@
 //! Follows a table: snapshot and stream take turns.
 //!
-//! A resync begins only when the stream has passed the change that caused it. Else the stream would bring back truncated rows, or
-//! rows that lack a new column. The stream then goes on from where it stopped, so it loses no event.
+//! A resync begins only when the stream has passed the change that caused it. Else the stream would bring
+//! back truncated rows, or rows that lack a new column. The stream then goes on from where it stopped, so it
+//! loses no event.
 //!
-//! Unless a snapshot has older events, its rows wait until the stream has applied the transactions that it contains. To a snapshot,
-//! a row whose key has changed is a new row.
+//! Unless a snapshot has older events, its rows wait until the stream has applied the transactions that it
+//! contains. To a snapshot, a row whose key has changed is a new row.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ pub(super) struct Follower<'a> {
     pub(super) session: &'a Session,
     /// The writer of the stream's split.
     pub(super) writer: SplitWriter,
-    /// The fields that the table had at the last poll of the catalog. The stream may have stored their values already.
+    /// The fields that the table had at the last poll of the catalog. The stream may have stored their values
+    /// already.
     pub(super) polled_fields: Mutex<BTreeSet<String>>,
 }
 
@@ -101,7 +103,8 @@ impl Follower<'_> {
         Ok(reading)
     }
 
-    /// Fails if the table has lost a field. The fields are stored, since the DDL that takes one can also end this attempt.
+    /// Fails if the table has lost a field. The fields are stored, since the DDL that takes one can also end
+    /// this attempt.
     async fn track_fields(&self, baseline: &Baseline, reading: &Reading<'_>) -> Fallible<()> {
         let known = &baseline.fields | &*self.polled_fields.lock();
         let fields = reading.fields();
@@ -145,7 +148,8 @@ impl Follower<'_> {
                 "the replication slot has moved past changes that the map does not have",
             ));
         }
-        // New changes would be skipped as repeats. Once the WAL has grown back, only the lack of the slot tells a later attempt.
+        // New changes would be skipped as repeats. Once the WAL has grown back, only the lack of the slot
+        // tells a later attempt.
         if state.end < self.writer.furthest().major {
             self.task.require_lease()?;
             self.slot().remove().await?;
@@ -165,8 +169,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Commits the table's description as the baseline, together with the snapshot that it calls for. That takes over
-    /// the inserts of an unfinished one.
+    /// Commits the table's description as the baseline, together with the snapshot that it calls for. That
+    /// takes over the inserts of an unfinished one.
     async fn renew_baseline(&self, reading: &Reading<'_>, is_unfinished: bool) -> Result<()> {
         let before = splits::baseline(self.task)?;
         let fingerprint = Fingerprint::of(reading);

@@ -1,6 +1,7 @@
 //! The members of a table: itself, its partitions and the tables that inherit from it, at any depth.
 //!
-//! The members are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take locks.
+//! The members are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take
+//! locks.
 
 use serde::Deserialize;
 
@@ -73,7 +74,8 @@ impl Member {
 const TREE: &str = "WITH RECURSIVE tree(id, path) AS (SELECT to_regclass($1)::oid, '' \
      UNION SELECT inhrelid, path || ' ' || i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = id)";
 
-/// Describes the members, the table itself first. `columns` are those of [`Member::definition`] and [`Member::selection`].
+/// Describes the members, the table itself first. `columns` are those of [`Member::definition`] and
+/// [`Member::selection`].
 pub(super) async fn describe(
     session: &Session,
     table: &Table,
@@ -85,8 +87,9 @@ pub(super) async fn describe(
         true => ("pg_publication_namespace", "entry.prqual", "entry.prattrs::int2[]"),
         false => ("(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)", "NULL", "NULL::int2[]"),
     };
-    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a system column. So does a
-    // default. Where a snapshot reads all its rows anyway, it suffices that one transaction has created and attached it.
+    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a
+    // system column. So does a default. Where a snapshot reads all its rows anyway, it suffices that one
+    // transaction has created and attached it.
     let query = format!(
         "{TREE} SELECT c.oid::int8 AS id, c.oid::regclass::text AS name, relkind <> 'p' AS is_leaf,
            relkind <> 'f' AND relpersistence = 'p' AS is_logged,

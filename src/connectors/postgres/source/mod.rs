@@ -70,8 +70,9 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
         .await
 }
 
-/// Measures the WAL that the slot keeps, and unpublishes the tables that lose their replica identity, for ever. It holds no session in
-/// between, which would be in the way of the maintenance for which a source is paused.
+/// Measures the WAL that the slot keeps, and unpublishes the tables that lose their replica identity, for
+/// ever. It holds no session in between, which would be in the way of the maintenance for which a source is
+/// paused.
 pub(crate) async fn watch_source(
     source: &SourceDefinition,
     connection: &PostgresConnection,

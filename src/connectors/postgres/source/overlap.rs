@@ -1,7 +1,9 @@
-//! The overlap of snapshot and stream: the transactions that commit after the stream's position, and before the table is read.
+//! The overlap of snapshot and stream: the transactions that commit after the stream's position, and before
+//! the table is read.
 //!
-//! Their rows come twice. A state map ends up the same. An event map leaves them out of the stream: an older version of a row would
-//! take back the labels that the snapshot has set, and a row that has expired in between would be a second event.
+//! Their rows come twice. A state map ends up the same. An event map leaves them out of the stream: an older
+//! version of a row would take back the labels that the snapshot has set, and a row that has expired in
+//! between would be a second event.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! The publication of a source: the one that its spec names, which is never changed, or else its own.
 //!
-//! The server refuses updates and deletes of a published table that has no replica identity. So the source's own publication lists
-//! a partitioned table only if future partitions will get one, and otherwise lists the members that have one.
+//! The server refuses updates and deletes of a published table that has no replica identity. So the source's
+//! own publication lists a partitioned table only if future partitions will get one, and otherwise lists the
+//! members that have one.
 
 use serde::Deserialize;
 
@@ -55,8 +56,8 @@ pub(super) fn is_own(source: &SourceDefinition) -> bool {
     source.entry.spec.publication.is_none()
 }
 
-/// Creates the source's own publication, without tables. Not with `publish_via_partition_root`, with which the server leaves out the
-/// `TRUNCATE` of a partition.
+/// Creates the source's own publication, without tables. Not with `publish_via_partition_root`, with which
+/// the server leaves out the `TRUNCATE` of a partition.
 pub(super) async fn create(session: &Session, source: &SourceDefinition) -> Result<()> {
     change_own(session, source, "CREATE PUBLICATION", "").await
 }
@@ -66,13 +67,15 @@ pub(super) async fn remove(session: &Session, source: &SourceDefinition) -> Resu
     change_own(session, source, "DROP PUBLICATION IF EXISTS", "").await
 }
 
-/// Adds to the source's own publication the members that it lacks and may have. Returns whether there were any.
+/// Adds to the source's own publication the members that it lacks and may have. Returns whether there were
+/// any.
 pub(super) async fn extend(session: &Session, reading: &Reading<'_>) -> Result<bool> {
     let names = additions(&reading.members).into_iter().map(|member| member.name.clone());
     alter(session, reading, "ADD", names.collect()).await
 }
 
-/// Takes out of the source's own publication the tables that are no members, or unsafe to publish. Returns whether there were any.
+/// Takes out of the source's own publication the tables that are no members, or unsafe to publish. Returns
+/// whether there were any.
 pub(super) async fn withdraw(session: &Session, reading: &Reading<'_>) -> Result<bool> {
     let safe = reading.members.iter().filter(|member| is_safe(member, &reading.members));
     let query = format!(
@@ -83,7 +86,8 @@ pub(super) async fn withdraw(session: &Session, reading: &Reading<'_>) -> Result
     alter(session, reading, "DROP", session.values(&query, &[]).await?).await
 }
 
-/// Takes one table at a time: a statement that holds no lock while it waits cannot deadlock with the application.
+/// Takes one table at a time: a statement that holds no lock while it waits cannot deadlock with the
+/// application.
 async fn alter(session: &Session, reading: &Reading<'_>, verb: &str, tables: Vec<String>) -> Result<bool> {
     if !is_own(reading.source) || !reading.publication.exists() {
         return Ok(false);
@@ -104,7 +108,8 @@ async fn change_own(session: &Session, source: &SourceDefinition, command: &str,
     Ok(())
 }
 
-/// Whether listing a member keeps updates and deletes possible. New partitions inherit a primary key, but no other identity.
+/// Whether listing a member keeps updates and deletes possible. New partitions inherit a primary key, but no
+/// other identity.
 fn is_safe(member: &Member, members: &[Member]) -> bool {
     if member.is_leaf {
         return member.has_identity() && member.is_logged;

@@ -110,8 +110,8 @@ impl<'a> Reading<'a> {
         self.mapping.filter_inputs().filter_map(move |input| Some(&self.table.columns[layout.column(input)?]))
     }
 
-    /// The columns that a change must identify its old row by: those of the map's key and affinity, unless the source never looks for
-    /// an old row in the map, or can do without.
+    /// The columns that a change must identify its old row by: those of the map's key and affinity, unless
+    /// the source never looks for an old row in the map, or can do without.
     pub(super) fn key_columns(&self, layout: &Layout) -> Vec<usize> {
         match self.mapping.deletes {
             DeleteEffect::RemovesRow | DeleteEffect::SetsLabel => {

@@ -22,7 +22,8 @@ use embergrid_core::reconciler::RowId;
 pub(super) enum Role {
     /// A member now, or in the baseline.
     Member,
-    /// A member that was created and dropped since the baseline. Its events count, and a resync removes its rows.
+    /// A member that was created and dropped since the baseline. Its events count, and a resync removes its
+    /// rows.
     Dropped,
     /// A member whose rows the next snapshot inserts.
     Unread,
@@ -153,7 +154,8 @@ impl<'a> Relations<'a> {
         // Under the name of the root come the old tuples of the partitions, whatever their identities are.
         let is_mixed =
             reading.publication.is_via_root && reading.members.iter().any(|member| !member.has_full_identity);
-        // A column that is not read can be added or rewritten without a resync, and would change the ids of all rows.
+        // A column that is not read can be added or rewritten without a resync, and would change the ids of
+        // all rows.
         let identifies = |at: &usize| {
             if has_full_identity { !is_mixed && layout.reads(*at) } else { columns[*at].is_key() }
         };

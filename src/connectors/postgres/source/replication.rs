@@ -188,8 +188,8 @@ impl Receiver {
 impl Sender {
     /// Sends a standby status update. With `flushed`, the server may drop the WAL before that LSN.
     ///
-    /// A second update in the same write takes that LSN back. A client that has one can become the synchronous standby, and commits
-    /// would wait for it.
+    /// A second update in the same write takes that LSN back. A client that has one can become the
+    /// synchronous standby, and commits would wait for it.
     pub(super) async fn report(
         &mut self,
         received: u64,

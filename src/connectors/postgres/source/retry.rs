@@ -31,7 +31,8 @@ use embergrid_base::types::{Error, Result};
 /// A lookup holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
 
-/// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters keep all that it reads.
+/// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters
+/// keep all that it reads.
 pub(super) fn asks_origin(mapping: &Mapping) -> bool {
     mapping.is_key_a_field() && mapping.reader_of(Part::Id).is_none()
 }
@@ -115,7 +116,8 @@ impl Lookup<'_> {
         )
     }
 
-    /// Up to two rows with the letter's key. An invalid affinity may have been corrected since, and is left out.
+    /// Up to two rows with the letter's key. An invalid affinity may have been corrected since, and is left
+    /// out.
     async fn find(&self, kept: &Headers, operation: Operation) -> Result<Vec<Scanned>> {
         let mapping = &self.reading.mapping;
         let is_exact = operation == Operation::Delete

@@ -90,7 +90,8 @@ impl Layout {
         Row { layout: self, cells: Cells::Texts(cells.collect()), bytes: OnceCell::new() }
     }
 
-    /// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has those of the replica identity.
+    /// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has those
+    /// of the replica identity.
     pub(super) fn tuple<'a>(&'a self, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
         Row { layout: self, cells: Cells::Tuple { tuple, old }, bytes: OnceCell::new() }
     }
@@ -226,7 +227,8 @@ impl Fields for Row<'_> {
     }
 }
 
-/// A path into an array with bounds, such as `[0:1]={7,8}`, with its subscripts counted from 1. None if one is below its bound.
+/// A path into an array with bounds, such as `[0:1]={7,8}`, with its subscripts counted from 1. None if one
+/// is below its bound.
 fn rebased(path: &[Step], array: &str) -> Option<Vec<Step>> {
     let mut path = path.to_vec();
     for (step, bounds) in path.iter_mut().zip(array.split_once('=')?.0.split('[').skip(1)) {

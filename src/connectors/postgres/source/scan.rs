@@ -1,7 +1,7 @@
 //! Reads the rows of a table without holding up the application.
 //!
-//! The server copies them into a holdable cursor, at its own speed. After that no lock and no snapshot is held, however slowly the
-//! rows are taken. The copy is cancelled as soon as another session waits for it.
+//! The server copies them into a holdable cursor, at its own speed. After that no lock and no snapshot is
+//! held, however slowly the rows are taken. The copy is cancelled as soon as another session waits for it.
 
 use std::{pin::Pin, time::Duration};
 
@@ -25,7 +25,8 @@ use embergrid_base::types::{Error, Result};
 
 /// The rows of one `FETCH`, which the server buffers.
 const FETCH_ROWS: u64 = 16_384;
-/// The characters that are read of each column of an oversized row. The most columns that a table can have then fit a record.
+/// The characters that are read of each column of an oversized row. The most columns that a table can have
+/// then fit a record.
 const HEAD_CHARS: usize = 512;
 /// The interval of looking for sessions that wait for the copy.
 const YIELD_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,7 +46,8 @@ pub(super) struct Scan {
 pub(super) struct Scanned(pub(super) SimpleQueryRow);
 
 impl Scan {
-    /// Reads any `limit` rows, or else all, which for a rolling map are sorted by event time. `guard` watches the copy's locks.
+    /// Reads any `limit` rows, or else all, which for a rolling map are sorted by event time. `guard` watches
+    /// the copy's locks.
     pub(super) async fn begin(
         server: &Server<'_>,
         guard: &Session,
@@ -64,8 +66,8 @@ impl Scan {
         );
         session.run(&settings).await?;
         let process = session.values("SELECT pg_backend_pid()", &[]).await?.pop().unwrap_or_default();
-        // One message, so the server releases the lock even if this node stalls. A table that was rewritten looks empty to an
-        // earlier snapshot, and `LOCK` takes no snapshot.
+        // One message, so the server releases the lock even if this node stalls. A table that was rewritten
+        // looks empty to an earlier snapshot, and `LOCK` takes no snapshot.
         let copy = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; LOCK TABLE {} IN ACCESS SHARE MODE; {}; \
              DECLARE snapshot NO SCROLL CURSOR WITH HOLD FOR {} {tail}; COMMIT",
@@ -125,14 +127,16 @@ async fn fetch(session: &Session) -> Result<Pin<Box<SimpleQueryStream>>> {
     session.simple_query_raw(&format!("FETCH {FETCH_ROWS} FROM snapshot")).await.map(Box::pin).map_err(failed)
 }
 
-/// Runs the copy in `session`, whose server process is `process`, and cancels it if it blocks another session.
+/// Runs the copy in `session`, whose server process is `process`, and cancels it if it blocks another
+/// session.
 async fn copy_or_yield(
     session: &Session,
     copy: &str,
     guard: &Session,
     process: i32,
 ) -> Result<Vec<SimpleQueryMessage>> {
-    // Else the copy of a node that is gone would run on unguarded. Older servers, and some platforms, refuse the setting.
+    // Else the copy of a node that is gone would run on unguarded. Older servers, and some platforms, refuse
+    // the setting.
     drop(session.run("SET client_connection_check_interval = 100").await);
     let cancel = format!(
         "SELECT pg_cancel_backend({process}) FROM pg_locks WHERE NOT granted AND {process} = ANY(pg_blocking_pids(pid)) LIMIT 1"
@@ -149,8 +153,9 @@ async fn copy_or_yield(
     }
 }
 
-/// Selects from the published rows, as `t`: the member, whether the row is oversized, and then the text of each column, or null if no
-/// input reads it. The server cuts an oversized row, because the client would hold all of it in memory.
+/// Selects from the published rows, as `t`: the member, whether the row is oversized, and then the text of
+/// each column, or null if no input reads it. The server cuts an oversized row, because the client would hold
+/// all of it in memory.
 pub(super) async fn select(session: &Session, reading: &Reading<'_>) -> Result<String> {
     let table = &reading.table;
     let layout = reading.table_layout();
@@ -163,7 +168,8 @@ pub(super) async fn select(session: &Session, reading: &Reading<'_>) -> Result<S
             cells.push_str(", NULL");
             continue;
         }
-        // `concat` gives the text that the stream has; a cast may not. `IS NULL` also holds for a composite of nulls.
+        // `concat` gives the text that the stream has; a cast may not. `IS NULL` also holds for a composite
+        // of nulls.
         let value = format!("t.{}", quote(&column.name));
         texts.push(format!("CASE WHEN num_nulls({value}) = 0 THEN concat({value}) END AS c{at}"));
         size += &format!(" + coalesce(octet_length(convert_to(texts.c{at}, 'UTF8')), 0)");
@@ -187,7 +193,8 @@ async fn row_filter(session: &Session, reading: &Reading<'_>) -> Result<String> 
         let Some(entry) = member.filter else { continue };
         let filter: Option<String> = session.values(FILTER, &[&entry.to_string()]).await?.pop();
         let filter = filter.ok_or_else(|| Error::unavailable("the publication has just changed"))?;
-        // The filter of a partitioned table also holds for partitions that were created since it was described.
+        // The filter of a partitioned table also holds for partitions that were created since it was
+        // described.
         if member.id == reading.table.id && !member.is_leaf {
             return Ok(filter);
         }
@@ -204,7 +211,8 @@ pub(super) fn follow(value: String, path: &[Step]) -> String {
     })
 }
 
-/// Sorts by the columns, or parts of them, from which a rolling map's event time comes, and then by those of the key.
+/// Sorts by the columns, or parts of them, from which a rolling map's event time comes, and then by those of
+/// the key.
 fn order(reading: &Reading<'_>) -> Option<String> {
     let time = &reading.source.map.map.rolling.as_ref()?.time;
     let inputs = reading.mapping.column_inputs(time).chain(reading.mapping.id_inputs());

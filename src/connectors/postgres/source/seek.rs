@@ -55,7 +55,8 @@ async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Re
     };
     if let Some((id, split, _)) = splits::snapshot(task) {
         let is_complete = task.positions(id, &split).await?.kept == snapshot::COMPLETE;
-        // The split records the overlap with its stream. A new slot has none, and a restored database reuses its LSNs.
+        // The split records the overlap with its stream. A new slot has none, and a restored database reuses
+        // its LSNs.
         if is_complete && intact.is_some() {
             change.skip.push((id, snapshot::COMPLETE));
         } else if is_complete {

@@ -49,7 +49,8 @@ impl<'a> Slot<'a> {
         Ok(Some(SlotState { confirmed: lsn(0)?, end: lsn(1)? }))
     }
 
-    /// The bytes of WAL that the slot keeps, also if it cannot be streamed; none if it is gone or invalidated.
+    /// The bytes of WAL that the slot keeps, also if it cannot be streamed; none if it is gone or
+    /// invalidated.
     pub(super) async fn wal_bytes(&self) -> Result<Option<u64>> {
         const KEPT: &str = "SELECT (pg_current_wal_lsn() - restart_lsn)::bigint FROM pg_replication_slots \
              WHERE slot_name = $1 AND restart_lsn IS NOT NULL";

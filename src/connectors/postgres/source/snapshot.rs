@@ -1,11 +1,12 @@
 //! A snapshot: the present rows of the table (protocol rule 98).
 //!
-//! A state map takes them all, and then a sweep removes the source's rows that were not among them. In an event map, a row sets the
-//! labels of its stored event. If there is none, and the row cannot be one that has expired or was erased, it is loaded as history:
-//! today's rules must not decide last month's payments.
+//! A state map takes them all, and then a sweep removes the source's rows that were not among them. In an
+//! event map, a row sets the labels of its stored event. If there is none, and the row cannot be one that has
+//! expired or was erased, it is loaded as history: today's rules must not decide last month's payments.
 //!
-//! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark [`COMPLETE`] and
-//! not in the catalog: a power loss that takes rows then takes the mark too, and the snapshot is read again.
+//! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark
+//! [`COMPLETE`] and not in the catalog: a power loss that takes rows then takes the mark too, and the
+//! snapshot is read again.
 
 use std::collections::BTreeSet;
 
@@ -41,9 +42,11 @@ pub(super) struct Snapshot {
     /// Attempt 0 never has records: it says that a snapshot is due.
     attempt: u64,
     pub(super) inserts: Inserts,
-    /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches up before each attempt.
+    /// Whether the snapshot has events that are older than the stream's next ones. If not, the stream catches
+    /// up before each attempt.
     precedes_stream: bool,
-    /// The members that were created while the source followed the table. Their rows are live events that the stream has missed.
+    /// The members that were created while the source followed the table. Their rows are live events that the
+    /// stream has missed.
     created: BTreeSet<u32>,
     /// Whether it also inserts the events that may have expired or been erased.
     is_forced: bool,
@@ -105,7 +108,8 @@ impl Snapshot {
         }
     }
 
-    /// How the next attempt writes a row of a member. None for a plain put, which inserts the row whatever its age.
+    /// How the next attempt writes a row of a member. None for a plain put, which inserts the row whatever
+    /// its age.
     fn replacement_kind(&self, member: u32, puts_events: bool) -> Option<ReplacementKind> {
         if !self.inserts.contains(member) {
             return Some(ReplacementKind::Refresh);
@@ -119,8 +123,8 @@ impl Snapshot {
 
     /// Whether a row of a member with this event time has been inserted while the source was running.
     ///
-    /// An attempt that follows an interruption also reads the rows that were inserted meanwhile, and the stream then leaves those
-    /// out. As history, they would never be decided.
+    /// An attempt that follows an interruption also reads the rows that were inserted meanwhile, and the
+    /// stream then leaves those out. As history, they would never be decided.
     fn is_live(&self, member: u32, time: Option<Timestamp>) -> bool {
         match (self.began_at, time) {
             _ if self.created.contains(&member) => true,
@@ -165,7 +169,8 @@ pub(super) async fn run(
     let began_at = earlier.began_at.or(task.now().known().ok());
     let scan = Scan::begin(follower.server, follower.session, reading, None).await?;
 
-    // The source shows as running only from here on, so that a row which is inserted after that is never taken for history.
+    // The source shows as running only from here on, so that a row which is inserted after that is never
+    // taken for history.
     task.status.connected();
     if !earlier.precedes_stream {
         // A stream that ends early leaves the rest of the overlap to the next one.
@@ -196,7 +201,8 @@ pub(super) async fn run(
         writer.sweep(COMPLETE);
     }
     writer.advance(COMPLETE);
-    // Splits have no order among each other, and neither a row of the snapshot nor the sweep may undo a change.
+    // Splits have no order among each other, and neither a row of the snapshot nor the sweep may undo a
+    // change.
     writer.settle(COMPLETE).await;
     Ok(Some(writer))
 }

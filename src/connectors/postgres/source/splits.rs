@@ -1,4 +1,5 @@
-//! The splits of a source. Their identities hold its state as JSON, so the state changes atomically with them.
+//! The splits of a source. Their identities hold its state as JSON, so the state changes atomically with
+//! them.
 
 use serde::{Deserialize, Serialize};
 

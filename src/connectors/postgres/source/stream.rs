@@ -26,7 +26,8 @@ use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval of status updates, of measuring the lag, and at least of polling the catalog.
 const TICK: Duration = Duration::from_secs(1);
-/// The pause after a poll of the catalog is at least so many times its duration, which grows with the partitions.
+/// The pause after a poll of the catalog is at least so many times its duration, which grows with the
+/// partitions.
 const POLL_PAUSE_FACTOR: u64 = 20;
 /// The length of [`Cursor::transactions`].
 const RECENT_TRANSACTIONS: usize = 1 << 16;
@@ -75,8 +76,8 @@ struct Progress {
 }
 
 impl Stream<'_> {
-    /// Runs until its end, or until the table has to be described again. Returns whether it has reached its end. Its parts are
-    /// concurrent, so back-pressure does not hold up the status updates.
+    /// Runs until its end, or until the table has to be described again. Returns whether it has reached its
+    /// end. Its parts are concurrent, so back-pressure does not hold up the status updates.
     pub(super) async fn run(
         follower: &Follower<'_>,
         reading: &Reading<'_>,
@@ -96,7 +97,8 @@ impl Stream<'_> {
             reached.major,
         )
         .await?;
-        // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody can move it.
+        // The server silently begins at the confirmed LSN if that is later. Now that the slot is ours, nobody
+        // can move it.
         follower.verify(cursor).await?;
         let snapshot = splits::snapshot(task).map(|(.., snapshot)| snapshot);
         let shares_keys =
@@ -122,7 +124,8 @@ impl Stream<'_> {
             Err(fault) = stream.find_end(until) => return Err(fault),
         };
         if !matches!(ended, Err(Fault::Transient(_))) {
-            // No change may be applied after a snapshot that follows it, and `resume --skip` finds its place in the watermarks.
+            // No change may be applied after a snapshot that follows it, and `resume --skip` finds its place
+            // in the watermarks.
             follower.writer.settle(cursor.reached).await;
         }
         ended
@@ -189,7 +192,8 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Looks up a table that was no member when the stream began. The present transaction may have created it.
+    /// Looks up a table that was no member when the stream began. The present transaction may have created
+    /// it.
     async fn role_of(&self, table: u32, cursor: &Cursor) -> Result<Role> {
         let session = self.follower.session;
         waits::until_visible(session, cursor.transactions.back().copied().as_slice()).await?;
@@ -246,8 +250,8 @@ impl Stream<'_> {
         Ok(self.follower.slot().state().await?.ok_or_else(|| faults::slot_lost(self.reading.source))?.end)
     }
 
-    /// Sends each flushed LSN only once. A server that shuts down waits until its client has flushed everything, or without a
-    /// flushed LSN has received it, and the release is a minute late.
+    /// Sends each flushed LSN only once. A server that shuts down waits until its client has flushed
+    /// everything, or without a flushed LSN has received it, and the release is a minute late.
     async fn report(&self, mut sender: Sender) -> Fallible<()> {
         let mut ticks = tokio::time::interval(TICK);
         let mut confirmed = 0;

@@ -11,7 +11,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const FLUSH: &str = "SELECT pg_sleep_for(3 * current_setting('wal_writer_delay')::interval) \
      WHERE pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()";
 
-/// Waits until queries see these streamed transactions. A commit is streamed first, as while it waits for a synchronous standby.
+/// Waits until queries see these streamed transactions. A commit is streamed first, as while it waits for a
+/// synchronous standby.
 pub(super) async fn until_visible(session: &Session, transactions: &[u32]) -> Result<()> {
     const RUNNING: &str = "SELECT transactionid::text::oid FROM pg_locks WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock'";
     while session.values::<u32>(RUNNING, &[]).await?.iter().any(|id| transactions.contains(id)) {
@@ -25,7 +26,8 @@ pub(super) async fn until_flushed(session: &Session) -> Result<()> {
     session.run(FLUSH).await
 }
 
-/// Waits for the transactions that write to these tables now. What they wrote before a table was published is never streamed.
+/// Waits for the transactions that write to these tables now. What they wrote before a table was published is
+/// never streamed.
 pub(super) async fn for_writers(session: &Session, tables: Vec<u32>) -> Result<()> {
     let query = format!(
         "SELECT virtualtransaction FROM pg_locks WHERE relation = ANY({}) AND mode = 'RowExclusiveLock' \

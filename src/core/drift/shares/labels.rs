@@ -1,4 +1,5 @@
-//! The shares of a label: its rate and, for a text, that of each class. Nothing tells which text is the positive one.
+//! The shares of a label: its rate and, for a text, that of each class. Nothing tells which text is the
+//! positive one.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use crate::catalog::ShareCounts;
 use embergrid_api::report::drift::VariableKind;
 use embergrid_base::row::Scalar;
 
-/// The most classes of a label that are counted. One that reaches it is free text, and only its rate is compared.
+/// The most classes of a label that are counted. One that reaches it is free text, and only its rate is
+/// compared.
 const MAX_CLASSES: usize = 32;
 /// Classes are told apart by so many characters.
 const MAX_CLASS_CHARS: usize = 64;

@@ -27,7 +27,8 @@ use embergrid_api::report::drift::{ShareDrift, VariableKind};
 #[derive(Debug)]
 pub struct SharePlan {
     decider: Option<Arc<Decider>>,
-    /// The rules that are periodic functions of time. Their decisions count in no share of an outcome or rule.
+    /// The rules that are periodic functions of time. Their decisions count in no share of an outcome or
+    /// rule.
     time_only: BTreeSet<String>,
     /// The names and columns of the map's labels.
     labels: Vec<(String, usize)>,
@@ -60,8 +61,8 @@ impl SharePlan {
         &self.time_only
     }
 
-    /// Counts writes, given their number for each of the [`Decider::decisions`], or one number without rules. Every share of the
-    /// plan has an entry. Those of labels get only rows.
+    /// Counts writes, given their number for each of the [`Decider::decisions`], or one number without rules.
+    /// Every share of the plan has an entry. Those of labels get only rows.
     pub fn count(&self, writes: &[u64]) -> ShareCounts {
         let decisions = self.decider.iter().flat_map(|decider| decider.decisions.iter().enumerate());
         let mut counts = ShareCounts::default();

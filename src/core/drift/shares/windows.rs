@@ -39,7 +39,8 @@ pub struct ShareTraffic {
     pub present: ShareCounts,
     /// Up to 7 days before that, or 28 for labels. A share appears once these are as long as its present.
     pub past: ShareCounts,
-    /// The labels in `present` that have had time to arrive: those of nodes with a full window. Other rates are lower bounds.
+    /// The labels in `present` that have had time to arrive: those of nodes with a full window. Other rates
+    /// are lower bounds.
     pub settled: ShareCounts,
 }
 
@@ -52,8 +53,8 @@ impl ShareWindows {
         self.expire(now_us / HOUR_US);
     }
 
-    /// Adds a label that was just set. One of a row that is older than the counts is left out until the window is full: otherwise
-    /// the labels of a week could be divided by the rows of an hour.
+    /// Adds a label that was just set. One of a row that is older than the counts is left out until the
+    /// window is full: otherwise the labels of a week could be divided by the rows of an hour.
     pub fn add_label(&mut self, now_us: u64, name: &str, is_of_older_row: bool) {
         let find = |name: &str| self.0.get(&(VariableKind::Label, name.to_owned()));
         let known = self.0.keys().filter(|(kind, _)| *kind == VariableKind::Label).map(|(_, it)| it.as_str());

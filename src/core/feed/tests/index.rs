@@ -87,7 +87,8 @@ impl Orders {
     }
 }
 
-/// The steps for one more subscriber and for one write, beside subscribers that each follow the open orders of one shop.
+/// The steps for one more subscriber and for one write, beside subscribers that each follow the open orders
+/// of one shop.
 fn steps_beside(subscribers: u64) -> [u64; 2] {
     let mut orders = Orders::new();
     for shop in 1..=subscribers {
@@ -185,7 +186,8 @@ const CONDITIONS: [&str; 10] = [
     "state = '' AND shop IS NULL",
 ];
 
-/// A write of a key, with a shop and a state; or its removal, without a state. The flag says whether the feed gets a turn then.
+/// A write of a key, with a shop and a state; or its removal, without a state. The flag says whether the feed
+/// gets a turn then.
 fn any_write() -> impl Strategy<Value = (u32, Option<i32>, Option<&'static str>, bool)> {
     let state = prop::option::weighted(0.8, prop::sample::select(&["open", "paid", ""][..]));
     (0..5_u32, prop::option::weighted(0.8, 0..4), state, any::<bool>())

@@ -25,7 +25,8 @@ struct Stream {
     feed: Feed,
     /// The budget of each turn.
     steps: u64,
-    /// The number of times that the feed has asked for credits. These messages are not among the returned lines.
+    /// The number of times that the feed has asked for credits. These messages are not among the returned
+    /// lines.
     credit_requests: usize,
 }
 
@@ -528,7 +529,8 @@ fn a_condition_that_takes_too_many_steps_fails_on_that_row_alone() {
     assert!(!stream.feed.is_idle());
 }
 
-/// Cards that are bound, with a subscription to those that satisfy the condition; a job has scored all of them in one entry.
+/// Cards that are bound, with a subscription to those that satisfy the condition; a job has scored all of
+/// them in one entry.
 fn scored_at_once(keys: &[&str], condition: &str) -> Stream {
     let mut stream = Stream::new();
     for key in keys {

@@ -1,8 +1,8 @@
 //! K-way merge of a source's splits by event time (protocol rule 99).
 //!
-//! Like Kafka Streams, it waits without limit for a split that is known to have unread records, and briefly for one at its end.
-//! That *idle wait* runs from the time at which a record was seen to exist, not from its turn, so a backlog pays it once. Like
-//! Flink, it stops waiting for a split that stays idle.
+//! Like Kafka Streams, it waits without limit for a split that is known to have unread records, and briefly
+//! for one at its end. That *idle wait* runs from the time at which a record was seen to exist, not from its
+//! turn, so a backlog pays it once. Like Flink, it stops waiting for a split that stays idle.
 
 mod split;
 
@@ -28,14 +28,16 @@ pub enum Tail {
     AtEnd,
     /// The split gets no further records.
     Finished,
-    /// Another split continues it. It is [wanted](Merge::wanted) once its records have passed, so that the caller can turn to that one.
+    /// Another split continues it. It is [wanted](Merge::wanted) once its records have passed, so that the
+    /// caller can turn to that one.
     Continued,
 }
 
 /// A record in a [`Merge`].
 #[derive(Debug)]
 pub struct Held<K, T> {
-    /// The record's sort key; none if it is no event. It then directly follows the record before it in its split.
+    /// The record's sort key; none if it is no event. It then directly follows the record before it in its
+    /// split.
     pub key: Option<K>,
     /// The monotonic time at which it was seen to exist, in microseconds.
     pub seen_us: u64,
@@ -47,14 +49,16 @@ pub struct Held<K, T> {
 
 /// Merges records of type `T` by sort keys of type `K`, and keeps the order of each split.
 ///
-/// The merge's memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that [have capacity](Self::has_capacity).
+/// The merge's memory is bounded if the caller pushes a [chunk](Self::chunk_bytes) at a time, to splits that
+/// [have capacity](Self::has_capacity).
 #[derive(Debug)]
 pub struct Merge<K, T> {
     idle_wait_us: u64,
     splits: BTreeMap<SplitId, SplitQueue<K, T>>,
     heads: Heads<K>,
     horizon: Option<K>,
-    /// The number of idle waits with events so far, not counting overlapping ones: a clock that stops while all splits are idle.
+    /// The number of idle waits with events so far, not counting overlapping ones: a clock that stops while
+    /// all splits are idle.
     waits: u64,
     /// The end of the last of them.
     wait_end_us: u64,
@@ -145,7 +149,8 @@ impl<K: Ord + Clone, T> Merge<K, T> {
             && self.heads.by_key.first().is_some_and(|(key, _)| *key > self.horizon)
     }
 
-    /// The next record, unless it has to wait. `as_of_us` is the time at which the splits were last found [`Tail::AtEnd`].
+    /// The next record, unless it has to wait. `as_of_us` is the time at which the splits were last found
+    /// [`Tail::AtEnd`].
     pub fn pop(&mut self, as_of_us: u64) -> Option<(SplitId, T)> {
         let (is_event, id) = self.heads.by_key.first().map(|(key, id)| (key.is_some(), *id))?;
         if is_event && self.deadline_us()? > as_of_us {
@@ -159,8 +164,8 @@ impl<K: Ord + Clone, T> Merge<K, T> {
         Some((id, held.record))
     }
 
-    /// The time from which the next event may pass; none if there is none, or it waits for a [wanted](Self::wanted) split or
-    /// for the horizon.
+    /// The time from which the next event may pass; none if there is none, or it waits for a
+    /// [wanted](Self::wanted) split or for the horizon.
     ///
     /// The head that has waited longest decides. Otherwise a steady flow of older events would starve it.
     pub fn deadline_us(&self) -> Option<u64> {

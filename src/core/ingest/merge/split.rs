@@ -63,10 +63,11 @@ impl<K: Ord + Clone, T> SplitQueue<K, T> {
         }
     }
 
-    /// The key by which the first record is merged; none until enough is read to tell, so that it does not depend on the chunks.
+    /// The key by which the first record is merged; none until enough is read to tell, so that it does not
+    /// depend on the chunks.
     ///
-    /// An outlier would hold back its split until all others had reached its time, so it takes the key of the next event. Events
-    /// behind the frontier do not count for that: they are repeats, or late anyway.
+    /// An outlier would hold back its split until all others had reached its time, so it takes the key of the
+    /// next event. Events behind the frontier do not count for that: they are repeats, or late anyway.
     fn merge_key<'a>(&'a self, own: &'a K) -> Option<&'a K> {
         let mut next = None;
         let mut bytes = 0;

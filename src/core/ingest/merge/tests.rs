@@ -23,7 +23,8 @@ fn due<T>(merge: &mut Merge<i64, T>, as_of_us: u64) -> Vec<T> {
     std::iter::from_fn(|| merge.pop(as_of_us)).map(|(_, record)| record).collect()
 }
 
-/// Merges backlogs from the indices `read`, in chunks of these sizes. Returns the split and the index of each record.
+/// Merges backlogs from the indices `read`, in chunks of these sizes. Returns the split and the index of each
+/// record.
 fn merged(logs: &[Vec<Option<i64>>], mut read: Vec<usize>, chunks: &[usize]) -> Vec<(usize, usize)> {
     let mut merge = open(logs.len());
     let mut passed = Vec::new();

@@ -1,4 +1,5 @@
-//! The reader of a source on one node: which records go to which partition, and when (protocol rules 71 to 73).
+//! The reader of a source on one node: which records go to which partition, and when (protocol rules 71 to
+//! 73).
 
 mod rounds;
 
@@ -41,8 +42,8 @@ impl Payload for Bytes {
 
 /// Routes the records of a source's splits to partitions, with one batch in flight for each.
 ///
-/// Every offset that it sends was given to it, so a split can be read on from any watermark. It has no limit of its own: the
-/// caller stops pushing by [`bytes`](Self::bytes).
+/// Every offset that it sends was given to it, so a split can be read on from any watermark. It has no limit
+/// of its own: the caller stops pushing by [`bytes`](Self::bytes).
 #[derive(Debug)]
 pub struct SourceReader<P = Bytes> {
     resource_version: u64,
@@ -173,7 +174,8 @@ impl<P: Payload> Queued<P> {
 }
 
 impl SourceReader {
-    /// The interval of [`catch_up`](Self::catch_up), in microseconds. It bounds what a new reader reads again.
+    /// The interval of [`catch_up`](Self::catch_up), in microseconds. It bounds what a new reader reads
+    /// again.
     pub const CATCH_UP_US: u64 = 10_000_000;
     /// The most records that are sent together. A worker takes its share in one tick.
     pub const ROUND_RECORDS: usize = 1024;
@@ -182,7 +184,8 @@ impl SourceReader {
 }
 
 impl<P: Payload> SourceReader<P> {
-    /// A reader without splits, for one resource version of a source. `seed` must be random: it keeps the turns of readers apart.
+    /// A reader without splits, for one resource version of a source. `seed` must be random: it keeps the
+    /// turns of readers apart.
     pub fn new(resource_version: u64, partitions: u16, seed: u64) -> Self {
         SourceReader {
             resource_version,
@@ -197,7 +200,8 @@ impl<P: Payload> SourceReader<P> {
         }
     }
 
-    /// Adds a split, with its watermark in each partition. Returns the least one, after which it is to be read.
+    /// Adds a split, with its watermark in each partition. Returns the least one, after which it is to be
+    /// read.
     pub fn open(&mut self, split: SplitId, watermarks: Box<[Offset]>) -> Offset {
         let furthest = watermarks.iter().copied().max().unwrap_or_default();
         let read = watermarks.iter().copied().min().unwrap_or_default();
@@ -240,7 +244,8 @@ impl<P: Payload> SourceReader<P> {
         self.schedule(partition);
     }
 
-    /// Takes the end of a resync as the next record of a split: every partition removes the source's rows of older splits (rule 98).
+    /// Takes the end of a resync as the next record of a split: every partition removes the source's rows of
+    /// older splits (rule 98).
     pub fn sweep(&mut self, split: SplitId, offset: Offset) {
         let record = SourceRecord::new(split, offset, Key::from(0), RecordOp::Sweep);
         for partition in (0..self.lanes.len() as u16).map(PartitionId) {
@@ -254,15 +259,16 @@ impl<P: Payload> SourceReader<P> {
         self.advance(split, offset);
     }
 
-    /// Takes the next record of a split, which cannot be decoded. If it returns true, store a dead letter, and then call
-    /// [`letter_stored`](Self::letter_stored).
+    /// Takes the next record of a split, which cannot be decoded. If it returns true, store a dead letter,
+    /// and then call [`letter_stored`](Self::letter_stored).
     pub fn reject(&mut self, split: SplitId, offset: Offset) -> bool {
         let is_new = self.splits.get(&split).is_some_and(|state| offset > state.read);
         self.advance(split, offset);
         is_new && self.letters.insert((split, offset))
     }
 
-    /// Takes the next record of a split, which the source's filter has dropped. Returns false if it is known to be a repeat.
+    /// Takes the next record of a split, which the source's filter has dropped. Returns false if it is known
+    /// to be a repeat.
     pub fn skip(&mut self, split: SplitId, offset: Offset) -> bool {
         let is_new = self.splits.get(&split).is_some_and(|state| offset > state.read.max(state.furthest));
         self.advance(split, offset);
@@ -284,8 +290,9 @@ impl<P: Payload> SourceReader<P> {
         self.letters.remove(&(split, offset));
     }
 
-    /// Sends every partition a range of every split. That lets the watermarks catch up where there were no records, and finds
-    /// the gaps of partitions that have lost some. Call it every [`CATCH_UP_US`](SourceReader::CATCH_UP_US).
+    /// Sends every partition a range of every split. That lets the watermarks catch up where there were no
+    /// records, and finds the gaps of partitions that have lost some. Call it every
+    /// [`CATCH_UP_US`](SourceReader::CATCH_UP_US).
     pub fn catch_up(&mut self, now_us: u64) {
         let verified_us = self.lanes.iter().map(|lane| lane.verified_us).min().unwrap_or(0);
         for split in self.splits.values_mut() {
@@ -305,14 +312,16 @@ impl<P: Payload> SourceReader<P> {
         }
     }
 
-    /// Tells the reader cluster time, from which its records get their admission times. Call it before taking the batches that are due.
+    /// Tells the reader cluster time, from which its records get their admission times. Call it before taking
+    /// the batches that are due.
     pub fn set_time(&mut self, now: Now) {
         if let Some(now_us) = now.cluster_us() {
             self.rounds.date_new_records(&mut self.lanes, self.pushed, now_us);
         }
     }
 
-    /// The next batch to send. Each needs a call of [`handle_reply`](Self::handle_reply), with an error if its fate is unknown.
+    /// The next batch to send. Each needs a call of [`handle_reply`](Self::handle_reply), with an error if
+    /// its fate is unknown.
     pub fn next_batch(&mut self, now_us: u64) -> Option<(PartitionId, SourceBatch)> {
         while let Some((_, partition)) = self.pausing.first().copied().filter(|(due_us, _)| *due_us <= now_us)
         {
@@ -508,8 +517,8 @@ impl<P: Payload> SourceReader<P> {
         self.splits.get(&split).map(SplitState::least)
     }
 
-    /// The offset up to which upstream may delete the records of a split (rule 74): every partition had applied them, and still
-    /// had them when a power loss could no longer take them.
+    /// The offset up to which upstream may delete the records of a split (rule 74): every partition had
+    /// applied them, and still had them when a power loss could no longer take them.
     pub fn released(&self, split: SplitId) -> Option<Offset> {
         self.splits.get(&split)?.released
     }

@@ -1,10 +1,12 @@
 //! The order of a source's records in the windows of other entities (protocol rule 93).
 //!
-//! A *round* has the oldest records of all lanes, and takes turns like the batch of a client. The next one begins when all of its
-//! batches are answered. A label takes no turns, so a record with a true one ends its round: the later records then count it.
+//! A *round* has the oldest records of all lanes, and takes turns like the batch of a client. The next one
+//! begins when all of its batches are answered. A label takes no turns, so a record with a true one ends its
+//! round: the later records then count it.
 //!
-//! The partitions admit the records in any order, so the reader gives them their admission times, by which a backfill repeats its
-//! order (rule 67). It does so also without rounds, because windows of other entities may be added later.
+//! The partitions admit the records in any order, so the reader gives them their admission times, by which a
+//! backfill repeats its order (rule 67). It does so also without rounds, because windows of other entities
+//! may be added later.
 
 use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 
@@ -57,7 +59,8 @@ fn has_counted_label(map: &MapView, row: &[u8]) -> bool {
 /// The rounds of one reader.
 #[derive(Debug)]
 pub(super) struct Rounds {
-    /// False until a record has a window state of another entity, or a label. Until then no lane waits for another.
+    /// False until a record has a window state of another entity, or a label. Until then no lane waits for
+    /// another.
     pub(super) are_needed: bool,
     /// The id of the last round in its turns.
     id: u64,
@@ -74,7 +77,8 @@ impl Rounds {
         Rounds { are_needed: false, id: seed, end: 0, time_us: 0, dated: 0 }
     }
 
-    /// Advances to cluster time, and dates the records that were queued since the last call. `pushed` is the next number.
+    /// Advances to cluster time, and dates the records that were queued since the last call. `pushed` is the
+    /// next number.
     pub(super) fn date_new_records<P>(&mut self, lanes: &mut [Lane<P>], pushed: u64, now_us: i64) {
         self.time_us = self.time_us.max(now_us);
         if self.dated == pushed {
@@ -91,19 +95,22 @@ impl Rounds {
         self.dated = pushed;
     }
 
-    /// The number of records that a lane may send. A stalled one takes no part in rounds, so that the others go on.
+    /// The number of records that a lane may send. A stalled one takes no part in rounds, so that the others
+    /// go on.
     pub(super) fn allowance<P>(&self, lane: &Lane<P>) -> usize {
         let most = if self.are_needed && !lane.is_stalled() { lane.released } else { BATCH_RECORDS };
         most.min(lane.queue.len())
     }
 
-    /// Releases the records of the next round, and gives them their turns. Returns false if the last one is still under way.
+    /// Releases the records of the next round, and gives them their turns. Returns false if the last one is
+    /// still under way.
     pub(super) fn begin<P: Payload>(&mut self, lanes: &mut [Lane<P>]) -> bool {
         let is_done = |lane: &Lane<P>| matches!(lane.state, LaneState::Idle) || lane.is_stalled();
         if !self.are_needed || !lanes.iter().all(is_done) {
             return false;
         }
-        // Turns agree with the order of each lane, because a partition may not admit a record until the earlier ones are done.
+        // Turns agree with the order of each lane, because a partition may not admit a record until the
+        // earlier ones are done.
         let round = self.select(lanes);
         let windows = Vec::from_iter(round.iter().map(|&(at, index)| &lanes[at].queue[index].event.windows));
         self.id = self.id.wrapping_add(1);
@@ -119,8 +126,8 @@ impl Rounds {
         true
     }
 
-    /// The oldest records in order, by lane and index. Those that earlier rounds have left go alone: their partition may still
-    /// fail, and new records would wait in vain for their turns.
+    /// The oldest records in order, by lane and index. Those that earlier rounds have left go alone: their
+    /// partition may still fail, and new records would wait in vain for their turns.
     fn select<P: Payload>(&mut self, lanes: &[Lane<P>]) -> Vec<(usize, usize)> {
         let head = |at: usize, index: usize| Some(Reverse((lanes[at].queue.get(index)?.number, at)));
         let healthy = (0..lanes.len()).filter(|at| !lanes[*at].is_stalled());

@@ -1,5 +1,5 @@
-//! The window states of sections, whose rows are in all partitions. Each event is in the rows that are pulled, in the journal, or
-//! in both; or it arrives after the swap, and is in neither.
+//! The window states of sections, whose rows are in all partitions. Each event is in the rows that are
+//! pulled, in the journal, or in both; or it arrives after the swap, and is in neither.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -20,7 +20,8 @@ use crate::{
     partition::Barrier,
 };
 
-/// Pulls the events of all partitions, and waits until they are delivered: one that arrived after the swap would count twice.
+/// Pulls the events of all partitions, and waits until they are delivered: one that arrived after the swap
+/// would count twice.
 pub(super) async fn collect(
     pass: &Pass,
     targets: &[Target<'_>],

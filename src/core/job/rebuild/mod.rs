@@ -41,9 +41,9 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     }
 }
 
-/// Rebuilds the own entity in one partition, or sections in several, with new journals for each range of entities that fits the
-/// memory budget. A partition that has moved, or whose journal has overflowed, does not hold up the others. A backfill without
-/// added series reports nothing.
+/// Rebuilds the own entity in one partition, or sections in several, with new journals for each range of
+/// entities that fits the memory budget. A partition that has moved, or whose journal has overflowed, does
+/// not hold up the others. A backfill without added series reports nothing.
 pub(super) async fn replace_states(
     pass: &Pass,
     open: &[PartitionId],
@@ -88,7 +88,8 @@ pub(super) struct CollectedRange {
     pub(super) streams: BTreeMap<PartitionId, BTreeMap<StreamId, Stream>>,
 }
 
-/// Opens new journals, and then reads the events of as many entities as fit into `streams`. None if there is nothing to rebuild.
+/// Opens new journals, and then reads the events of as many entities as fit into `streams`. None if there is
+/// nothing to rebuild.
 pub(super) async fn collect_range(
     pass: &Pass,
     targets: &[Target<'_>],
@@ -148,7 +149,8 @@ async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
     Ok(())
 }
 
-/// The report that ends a rebuild before it loses the events of refused rows; none if there are none, or it is forced.
+/// The report that ends a rebuild before it loses the events of refused rows; none if there are none, or it
+/// is forced.
 fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
     let fails = matches!(pass.job.task, JobTask::Rebuild { force: false, .. }) && part.tally.refused > 0;
     let failure = "some rows give no event: correct them, or rebuild without them with `--force`";

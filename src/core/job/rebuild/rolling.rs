@@ -1,4 +1,5 @@
-//! The window states of a map's own entity. They share a log with their rows, so a barrier separates the rows from the journal.
+//! The window states of a map's own entity. They share a log with their rows, so a barrier separates the rows
+//! from the journal.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -71,7 +72,8 @@ pub(super) async fn collect(
     Ok(part)
 }
 
-/// The first unconfirmed time of each entity that has one. Only its live window state knows that (protocol rule 31).
+/// The first unconfirmed time of each entity that has one. Only its live window state knows that (protocol
+/// rule 31).
 fn outliers_since(target: &Target<'_>) -> Result<HashMap<Vec<u8>, i64>> {
     let since = |state: &Record| Some((state.key().to_vec(), WindowState(state.value()).outliers_since()?));
     Ok(target.records(target.map.map.id.window_states())?.iter().filter_map(since).collect())

@@ -21,8 +21,8 @@ use crate::{
     store::Record,
 };
 
-/// The bytes of journalled events that the primary folds for one batch. The allowance doubles with each further attempt, so a hot
-/// entity cannot outrun the job.
+/// The bytes of journalled events that the primary folds for one batch. The allowance doubles with each
+/// further attempt, so a hot entity cannot outrun the job.
 const ALLOWANCE: usize = 2 << 10;
 
 /// A window state that awaits its swap.
@@ -67,7 +67,8 @@ pub(in crate::job) async fn fold_stream(
 ) -> Record {
     stream.sort();
     let mut events = Vec::from_iter(stream.items().map(|(.., event)| event));
-    // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known again.
+    // Each reversal follows its label at once, so no tile has to subtract it, and every aggregate is known
+    // again.
     events.sort_by_key(|event| event.interval());
     fold(layout, &Record::of(entity.packed(), &[]), events, slice).await
 }
@@ -92,8 +93,8 @@ async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded
     Ok(())
 }
 
-/// The journalled events that were not read from their rows. A row was read at one moment, so all of its events after the first such
-/// one are new too.
+/// The journalled events that were not read from their rows. A row was read at one moment, so all of its
+/// events after the first such one are new too.
 pub(in crate::job) fn unseen<'a>(
     packed: &'a [u8],
     pulled: Option<&Stream>,

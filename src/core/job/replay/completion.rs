@@ -144,7 +144,8 @@ fn read<'a>(view: &'a MapView, row: &'a [u8]) -> Result<RowRef<'a>> {
     RowRef::trusted(view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?, row)
 }
 
-/// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its scores from now on.
+/// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its
+/// scores from now on.
 pub(super) fn amend(
     view: &MapView,
     mode: ReplayMode,
@@ -189,7 +190,8 @@ impl Rebase for ReplayMode {
     }
 }
 
-/// The values of an amendment, without those that it has only kept of its row and that were erased since (protocol rule 95).
+/// The values of an amendment, without those that it has only kept of its row and that were erased since
+/// (protocol rule 95).
 fn without_erased(view: &MapView, stale: &Amendment, latest: &Record) -> Result<Vec<u8>> {
     let before = read(view, stale.before.value())?;
     let after = read(view, stale.after.value())?;
@@ -200,7 +202,8 @@ fn without_erased(view: &MapView, stale: &Amendment, latest: &Record) -> Result<
     editor.finish()
 }
 
-/// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same entities and keys.
+/// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same
+/// entities and keys.
 fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
     if view.rolling.as_ref().is_some_and(|plan| created(plan, before) != created(plan, latest)) {
         return Ok(false);

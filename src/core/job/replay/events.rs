@@ -28,7 +28,8 @@ const PAGE_ROWS: usize = 16_384;
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_STEPS: u64 = 16 * TURN_STEPS;
 
-/// The event time of a stored row. A row that is older than `[rolling]` was never checked, and is no event if its time is invalid.
+/// The event time of a stored row. A row that is older than `[rolling]` was never checked, and is no event if
+/// its time is invalid.
 pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
     let stated = plan.stated_time(row);
     if plan.event_time(stated, now)? != stated {
@@ -38,8 +39,8 @@ pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -
     Ok(stated)
 }
 
-/// The arrival of a stored row among the events of the map's own entity. The rows from before `[rolling]` were written in no
-/// meaningful order, so they share the first place, and follow each other by event time.
+/// The arrival of a stored row among the events of the map's own entity. The rows from before `[rolling]`
+/// were written in no meaningful order, so they share the first place, and follow each other by event time.
 pub(in crate::job) fn rolling_arrival(plan: &Plan, record: &Record) -> Result<i64> {
     let row = RowRef::trusted(&plan.schema, record.value())?;
     Ok(if row.is_null(plan.admitted) { i64::MIN } else { created(plan, record) })
@@ -106,7 +107,8 @@ impl StreamEvent {
 pub(in crate::job) enum Wanted {
     /// For a replay: the series that were added up to here.
     Ready(SchemaId),
-    /// For a rebuild: the series that each row has sent to some window states of some partitions. A seed may yet send the others.
+    /// For a rebuild: the series that each row has sent to some window states of some partitions. A seed may
+    /// yet send the others.
     Sent { scope: RebuildScope, targets: BTreeSet<PartitionId>, level: SchemaId },
 }
 
@@ -164,8 +166,8 @@ pub(in crate::job) async fn pull(
 }
 
 impl EventQuery {
-    /// One page of the events of a partition, given all of its rows. Pages are in scan order, so a position stays valid at another
-    /// replica, and no row is in two pages.
+    /// One page of the events of a partition, given all of its rows. Pages are in scan order, so a position
+    /// stays valid at another replica, and no row is in two pages.
     ///
     /// # Errors
     /// `unavailable` if `view` is older than the query or than a row.

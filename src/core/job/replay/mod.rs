@@ -1,5 +1,6 @@
-//! The replay, the second stage of a backfill: folds the events of all partitions into window states of its own, in the order
-//! in which they became known, and gives rows the values that they would have been served (protocol rule 67).
+//! The replay, the second stage of a backfill: folds the events of all partitions into window states of its
+//! own, in the order in which they became known, and gives rows the values that they would have been served
+//! (protocol rule 67).
 
 mod completion;
 pub(super) mod events;
@@ -18,11 +19,12 @@ use super::{
 };
 use crate::{partition::ReplayMode, store::Record};
 
-/// The job stops waiting for scores if none comes for so many microseconds. The rows stay marked, and get them later.
+/// The job stops waiting for scores if none comes for so many microseconds. The rows stay marked, and get
+/// them later.
 const SCORES_STALL_US: u64 = 15_000_000;
 
-/// Replays as many of the open partitions as fit the memory budget, and reports each when it is finished. One that has moved does
-/// not void the results of the others.
+/// Replays as many of the open partitions as fit the memory budget, and reports each when it is finished. One
+/// that has moved does not void the results of the others.
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
@@ -43,7 +45,8 @@ pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     outcome
 }
 
-/// Adds the rows of as many open partitions as fit the memory budget to a replay. Returns those partitions, and all others.
+/// Adds the rows of as many open partitions as fit the memory budget to a replay. Returns those partitions,
+/// and all others.
 pub(super) async fn read_partitions<'a>(
     pass: &'a Pass,
     open: &[PartitionId],
@@ -65,8 +68,8 @@ pub(super) async fn read_partitions<'a>(
     Ok((targets, others))
 }
 
-/// Waits for the scores that the rows of a partition are owed now, which also keeps its rescore queue short. Returns false if
-/// scoring makes no progress.
+/// Waits for the scores that the rows of a partition are owed now, which also keeps its rescore queue short.
+/// Returns false if scoring makes no progress.
 async fn await_scores(target: &Target<'_>) -> Result<bool> {
     // A row that is written again gets another version, so live writes starve nobody.
     let unscored = || -> Result<HashSet<_>> {

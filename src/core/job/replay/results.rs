@@ -46,7 +46,8 @@ pub(crate) async fn store(
     Ok(part)
 }
 
-/// Rows that wait for their static lookups. Short rows may look up long ones, so they are completed and stored in several steps.
+/// Rows that wait for their static lookups. Short rows may look up long ones, so they are completed and
+/// stored in several steps.
 struct Batch<'a> {
     rows: Vec<ReplayedRow>,
     /// The rows of other maps that are yet to be read, in the order of `rows`.

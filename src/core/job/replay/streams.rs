@@ -1,8 +1,9 @@
 //! The reads and events of one pass of a replay, grouped by window state and bounded by a memory budget.
 //!
-//! Each item has two positions. Its event time places it in the windows. Its *arrival* says when the grid came to know it: for a
-//! section that is its admission time, and for the map's own entity the version of its row's first write. A replay that folds the
-//! items in the order of their arrival repeats what the live window state went through, late events included.
+//! Each item has two positions. Its event time places it in the windows. Its *arrival* says when the grid
+//! came to know it: for a section that is its admission time, and for the map's own entity the version of its
+//! row's first write. A replay that folds the items in the order of their arrival repeats what the live
+//! window state went through, late events included.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -90,7 +91,8 @@ struct Item {
     end: usize,
 }
 
-/// At equal times, labels come first. Then rows follow by arrival and key, each with its read before its event.
+/// At equal times, labels come first. Then rows follow by arrival and key, each with its read before its
+/// event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::job) enum Role {
     Label,
@@ -208,7 +210,8 @@ impl Stream {
         });
     }
 
-    /// The items of a sorted stream, earliest first, each with the key of its row. The event of a read is empty.
+    /// The items of a sorted stream, earliest first, each with the key of its row. The event of a read is
+    /// empty.
     pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
         self.items.iter().map(|Item { position, role, key, end }| {
             (*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end]))

@@ -1,10 +1,12 @@
 //! The replay of windows: gives rows the values that they would have been served (protocol rule 67).
 //!
-//! Each row contributes a read and an event to the stream of each of its window states. A stream is folded with the code of the
-//! live path, in the order in which the grid came to know its items. So a row counts no event or label that arrived after it, and
-//! a row that was too late gets no values. A recompute folds by event time instead.
+//! Each row contributes a read and an event to the stream of each of its window states. A stream is folded
+//! with the code of the live path, in the order in which the grid came to know its items. So a row counts no
+//! event or label that arrived after it, and a row that was too late gets no values. A recompute folds by
+//! event time instead.
 //!
-//! The events of expired rows are in no stream, so a value whose window reaches back to one of those rows is left missing.
+//! The events of expired rows are in no stream, so a value whose window reaches back to one of those rows is
+//! left missing.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -28,8 +30,8 @@ use crate::{
     store::Record,
 };
 
-/// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each range of entities that
-/// fits its memory budget.
+/// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each
+/// range of entities that fits its memory budget.
 #[derive(Debug)]
 pub(crate) struct WindowReplay {
     view: Arc<MapView>,
@@ -61,7 +63,8 @@ struct ReplayedPartition {
 #[derive(Debug)]
 pub(crate) struct ReplayedRow {
     pub(in crate::job) record: Record,
-    /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event for others.
+    /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event
+    /// for others.
     pub(in crate::job) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
 }
 
@@ -92,8 +95,8 @@ impl WindowReplay {
         })
     }
 
-    /// A replay for a verification: it computes all windows as a recompute does, but in the order of knowledge, and only from the
-    /// streams with these hashes.
+    /// A replay for a verification: it computes all windows as a recompute does, but in the order of
+    /// knowledge, and only from the streams with these hashes.
     pub(in crate::job) fn of_sample(
         view: Arc<MapView>,
         hashes: RangeInclusive<u64>,
@@ -106,8 +109,9 @@ impl WindowReplay {
     /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
     /// their values will take.
     ///
-    /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were created after it are
-    /// only events: they may have counted others that were written to a partition after it was read.
+    /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were
+    /// created after it are only events: they may have counted others that were written to a partition after
+    /// it was read.
     pub(crate) fn add_partition(
         &mut self,
         id: PartitionId,
@@ -129,8 +133,8 @@ impl WindowReplay {
         bytes
     }
 
-    /// Computes the values of all rows, with the events of the `others`. Returns the rows of each partition, in the order in which
-    /// they were added.
+    /// Computes the values of all rows, with the events of the `others`. Returns the rows of each partition,
+    /// in the order in which they were added.
     pub(crate) async fn compute(
         mut self,
         pass: &Pass,
@@ -144,7 +148,8 @@ impl WindowReplay {
         }
     }
 
-    /// Computes the values that rows read from as many streams as fit the memory budget. Returns those streams, sorted.
+    /// Computes the values that rows read from as many streams as fit the memory budget. Returns those
+    /// streams, sorted.
     pub(in crate::job) async fn compute_range(
         &mut self,
         pass: &Pass,
@@ -237,7 +242,8 @@ impl WindowReplay {
         Ok(())
     }
 
-    /// Events come from the same copy of a row as its reads, so a row never counts itself, even if its time is being corrected.
+    /// Events come from the same copy of a row as its reads, so a row never counts itself, even if its time
+    /// is being corrected.
     fn add_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let view = &*self.view;
         let record = &self.rows[index].record;
@@ -307,7 +313,8 @@ impl WindowReplay {
 }
 
 impl ReplayedRow {
-    /// Takes the features of a window state, as a live write would. Those whose windows reach back to `horizon` are missing.
+    /// Takes the features of a window state, as a live write would. Those whose windows reach back to
+    /// `horizon` are missing.
     fn read(
         &mut self,
         plan: &Plan,

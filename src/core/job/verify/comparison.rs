@@ -1,8 +1,9 @@
 //! Decides whether a served value equals a recomputed one, and counts the outcomes.
 //!
-//! Two correct window states of the same events need not give the same value. Floats are rounded by the order of their addition.
-//! Beyond `keep`, events are folded into tiles, whose bounds depend on the order of arrival and on the first event; so one state
-//! may include a step of old events that the other leaves out. Such values are counted as approximate, and not as differing.
+//! Two correct window states of the same events need not give the same value. Floats are rounded by the order
+//! of their addition. Beyond `keep`, events are folded into tiles, whose bounds depend on the order of
+//! arrival and on the first event; so one state may include a step of old events that the other leaves out.
+//! Such values are counted as approximate, and not as differing.
 
 use std::{
     cmp::Reverse,
@@ -26,7 +27,8 @@ use crate::{
 
 /// The relative error that the order of additions may cause.
 const ROUNDING: f64 = 1e-9;
-/// An approximate count or sum that is off by more than this share differs: a step is only 1/48 of its window.
+/// An approximate count or sum that is off by more than this share differs: a step is only 1/48 of its
+/// window.
 const MAX_APPROXIMATION: f64 = 0.25;
 /// From so many values on, `distinct` is an estimate.
 const ESTIMATED_DISTINCT: f64 = 512.0;
@@ -92,7 +94,8 @@ fn compare(aggregate: Aggregate, pair: Pair<'_>, has_exact_edge: bool) -> Outcom
     if is_approximate { Outcome::Approximate } else { Outcome::Differing }
 }
 
-/// Whether two numbers are at most `share` of the greater one apart. Numbers below 1 count as 1, because a sum may cancel to almost 0.
+/// Whether two numbers are at most `share` of the greater one apart. Numbers below 1 count as 1, because a
+/// sum may cancel to almost 0.
 fn is_near(one: Scalar<'_>, other: Scalar<'_>, share: f64) -> bool {
     let (Some(one), Some(other)) = (one.as_f64(), other.as_f64()) else { return false };
     if !one.is_finite() || !other.is_finite() {
@@ -101,7 +104,8 @@ fn is_near(one: Scalar<'_>, other: Scalar<'_>, share: f64) -> bool {
     (one - other).abs() <= share * one.abs().max(other.abs()).max(1.0)
 }
 
-/// The times of an entity's events, as far as they tell whether the old edge of a window may lie within a tile.
+/// The times of an entity's events, as far as they tell whether the old edge of a window may lie within a
+/// tile.
 pub(super) struct EventTimes {
     keep: usize,
     /// The newest `keep` times and one more, which is the newest that may be folded.
@@ -124,7 +128,8 @@ impl EventTimes {
         }
     }
 
-    /// Whether every window state of these events counts exactly those after `edge`: none of them is folded, or none is older.
+    /// Whether every window state of these events counts exactly those after `edge`: none of them is folded,
+    /// or none is older.
     fn has_exact_edge(&self, edge: i64) -> bool {
         if self.newest.len() <= self.keep || self.oldest > edge {
             return true;
@@ -222,7 +227,8 @@ fn example(view: &MapView, place: Place<'_>, pair: Pair<'_>) -> Difference {
     }
 }
 
-/// The type of the entities of a section. Those of the map itself are texts or integers, and keys hold both as text.
+/// The type of the entities of a section. Those of the map itself are texts or integers, and keys hold both
+/// as text.
 fn entity_kind(view: &MapView, id: MapId) -> Kind {
     let mut sections = view.enricher.iter().flat_map(|enricher| enricher.windows());
     let section = sections.find(|(_, windows)| windows.id == id);

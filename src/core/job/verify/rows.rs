@@ -48,7 +48,8 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     let corrected = schema.require(CORRECTED)?;
     let mut parts = Vec::new();
     for (target, rows) in targets.iter().zip(replay.into_partitions()) {
-        // The results are void if the map has changed meanwhile, or an erasure has removed rows that they quote.
+        // The results are void if the map has changed meanwhile, or an erasure has removed rows that they
+        // quote.
         target.barrier(Barrier::Definition).await?;
 
         let mut part = JobPart::new(target.partition);
@@ -104,7 +105,8 @@ impl<'a> RowCheck<'a> {
     }
 }
 
-/// None if the value is missing: its read was missed or too late, it awaits a backfill, or its window reaches back to the horizon.
+/// None if the value is missing: its read was missed or too late, it awaits a backfill, or its window reaches
+/// back to the horizon.
 fn known(row: RowRef<'_>, column: usize) -> Option<Scalar<'_>> {
     (!row.lacks(column)).then(|| row.value(column))
 }

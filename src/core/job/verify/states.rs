@@ -1,8 +1,9 @@
 //! Compares live window states with rebuilt ones, while writes go on.
 //!
-//! A rebuild knows every event of an entity: each is in the rows that it has read, or in its journal (protocol rule 91). But a live
-//! window state is read at a moment of its own. So the job reads the journal before and after it. The live state has all events of
-//! the first reading and some of the second, in their order; it is right if it equals the rebuilt state at any of those points.
+//! A rebuild knows every event of an entity: each is in the rows that it has read, or in its journal
+//! (protocol rule 91). But a live window state is read at a moment of its own. So the job reads the journal
+//! before and after it. The live state has all events of the first reading and some of the second, in their
+//! order; it is right if it equals the rebuilt state at any of those points.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -46,7 +47,8 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
         slice: TimeSlice::default(),
     };
 
-    // The events of a section are in all partitions, and those of the map's own entity in the partition of its window state.
+    // The events of a section are in all partitions, and those of the map's own entity in the partition of
+    // its window state.
     if !sections.is_empty() {
         let all = Vec::from_iter((0..pass.partition_count).map(PartitionId));
         check.compare_partitions(open, sections, &all).await?;
@@ -84,7 +86,8 @@ struct Rebuilt<'a> {
 }
 
 impl<'a> StateCheck<'a> {
-    /// Compares the window states of a map or of its sections in `partitions`, whose events come from the rows in `sources`.
+    /// Compares the window states of a map or of its sections in `partitions`, whose events come from the
+    /// rows in `sources`.
     async fn compare_partitions(
         &mut self,
         partitions: &[PartitionId],
@@ -147,8 +150,8 @@ impl<'a> StateCheck<'a> {
         journal: &Arc<Rebuild>,
         mut batch: Vec<Rebuilt<'_>>,
     ) -> Result<()> {
-        // The reply waits until these events are committed, so the live states have them. Nothing slow happens until the second
-        // reading: the fewer events it has, the fewer ways there are to be right.
+        // The reply waits until these events are committed, so the live states have them. Nothing slow
+        // happens until the second reading: the fewer events it has, the fewer ways there are to be right.
         let before = read_journal(target, journal, &batch).await?;
         let mut live_states = Vec::new();
         for (rebuilt, reading) in batch.iter_mut().zip(&before) {
@@ -184,7 +187,8 @@ impl<'a> StateCheck<'a> {
         let earlier = unseen(&before.events, Some(&pulled), layout);
         let later = unseen(&after.events, None, layout);
 
-        // Both states are read at the time of the entity's last event, when its windows hold the most. That may be a reversal.
+        // Both states are read at the time of the entity's last event, when its windows hold the most. That
+        // may be a reversal.
         let mut times = EventTimes::new(target.map, horizon.is_some());
         let mut last_time = live.newest();
         for event in pulled.items().map(|(.., event)| event).chain(earlier.iter().chain(&later).copied()) {

@@ -1,5 +1,5 @@
-//! The messages between the primaries of different partitions: reads of context, and deliveries of events (protocol rules 59
-//! to 65, 92 and 93).
+//! The messages between the primaries of different partitions: reads of context, and deliveries of events
+//! (protocol rules 59 to 65, 92 and 93).
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
@@ -16,8 +16,8 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// A message from one partition to another, or to itself. It may be lost, duplicated or reordered. A primary that cannot
-/// answer a request now ignores it, and the sender repeats it.
+/// A message from one partition to another, or to itself. It may be lost, duplicated or reordered. A primary
+/// that cannot answer a request now ignores it, and the sender repeats it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Exchange {
     /// Asks for the values of one section.
@@ -53,15 +53,18 @@ pub enum Exchange {
 /// Names the read of one section for one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadId {
-    /// The generation and the epoch in which the write began to read. They fence off the answers to an earlier primary.
+    /// The generation and the epoch in which the write began to read. They fence off the answers to an
+    /// earlier primary.
     pub began: (Generation, Epoch),
-    /// The catalog version then. A write that starts over at a cut-over ignores the answers to its first attempt.
+    /// The catalog version then. A write that starts over at a cut-over ignores the answers to its first
+    /// attempt.
     pub catalog: CatalogVersion,
     /// The primary's number for the write.
     pub operation: u64,
     /// The number of the section.
     pub section: u8,
-    /// Whether the read wants no values: with `read_by`, a row counts for another entity than the one that it reads.
+    /// Whether the read wants no values: with `read_by`, a row counts for another entity than the one that it
+    /// reads.
     pub only_announces: bool,
 }
 
@@ -116,8 +119,9 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Whether it may be of the event of its row with this number. A later announcement of the same primary is of a row that was
-    /// removed and written again. That of a later primary may be a retry, which is void if the first attempt commits after all.
+    /// Whether it may be of the event of its row with this number. A later announcement of the same primary
+    /// is of a row that was removed and written again. That of a later primary may be a retry, which is void
+    /// if the first attempt commits after all.
     pub(super) fn may_be(&self, number: Position) -> bool {
         self.earliest <= number
             || (self.earliest.generation == number.generation && self.tenure > number.epoch)
@@ -176,7 +180,8 @@ impl OutboxEvent {
         RowId(self.0.key().last_chunk().map_or(0, |id| u64::from_le_bytes(*id)))
     }
 
-    /// The number of the section, the packed key of the entity, and the packed event. None if the record is malformed.
+    /// The number of the section, the packed key of the entity, and the packed event. None if the record is
+    /// malformed.
     pub fn parts(&self) -> Option<(u8, &[u8], &[u8])> {
         let (&[section, low, high], rest) = self.0.value().split_first_chunk()?;
         let (entity, event) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;

@@ -1,7 +1,7 @@
 //! The soft state that reads leave at their target, and its timeout (protocol rules 92 and 93).
 //!
-//! A write may take any time, so a pending event does not expire by its age. The target inquires about it at its source, and drops
-//! it only if that stops confirming it.
+//! A write may take any time, so a pending event does not expire by its age. The target inquires about it at
+//! its source, and drops it only if that stops confirming it.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,8 @@ impl InFlight {
 }
 
 impl WritePath<'_> {
-    /// Confirms the rows whose events are parked, appended or in the outbox. A primary without a lease may have been replaced.
+    /// Confirms the rows whose events are parked, appended or in the outbox. A primary without a lease may
+    /// have been replaced.
     pub(crate) fn answer_inquiry(
         &self,
         from: PartitionId,

@@ -1,7 +1,7 @@
 //! The receiving end of deliveries: each event is folded exactly once (protocol rules 64 and 65).
 //!
-//! For each map and source partition, a record of a hidden table holds the *mark*: the number of the last event that was folded.
-//! The deliveries of one tick go into one entry, together with their marks.
+//! For each map and source partition, a record of a hidden table holds the *mark*: the number of the last
+//! event that was folded. The deliveries of one tick go into one entry, together with their marks.
 
 use std::collections::VecDeque;
 
@@ -23,10 +23,12 @@ use crate::{
     store::Record,
 };
 
-/// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has two. When a target returns
-/// after an outage, all partitions send full deliveries at once, and folding them in one tick would outlast its lease.
+/// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has
+/// two. When a target returns after an outage, all partitions send full deliveries at once, and folding them
+/// in one tick would outlast its lease.
 const BYTES_PER_FLUSH: usize = 256 << 10;
-/// Each label or reversal copies its window state, which may be long. So many bytes of these copies count as one byte of events.
+/// Each label or reversal copies its window state, which may be long. So many bytes of these copies count as
+/// one byte of events.
 const COPIED_PER_BYTE: usize = 256;
 
 /// The deliveries that a primary has not yet acknowledged.
@@ -59,9 +61,9 @@ impl Inbox {
 type FoldedEvents<'a> = SmallVec<[((MapId, &'a [u8]), &'a [u8]); 4]>;
 
 impl Exchanges<'_> {
-    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it: a window state
-    /// with a stale time would soon be dropped as idle. The memory limit is no reason to refuse it: outboxes that fill the nodes
-    /// could never drain.
+    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it:
+    /// a window state with a stale time would soon be dropped as idle. The memory limit is no reason to
+    /// refuse it: outboxes that fill the nodes could never drain.
     pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
         let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.log.full_node(None, &[]).is_some();
         let is_informed =
@@ -80,7 +82,8 @@ impl Exchanges<'_> {
                 inbox.bytes += state.map_or(0, |state| state.size() / COPIED_PER_BYTE);
             }
         }
-        // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
+        // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that
+        // are new.
         let last = |it: &Delivery| it.events.last().map(OutboxEvent::number);
         match inbox.arrived.binary_search_by_key(&(delivery.map, from), |(from, it)| (it.map, *from)) {
             Err(at) => inbox.arrived.insert(at, (from, delivery)),
@@ -89,8 +92,8 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them. Events of a dropped
-    /// map are acknowledged and discarded.
+    /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them.
+    /// Events of a dropped map are acknowledged and discarded.
     pub(crate) fn fold_deliveries(&mut self, effects: &mut Vec<Effect>) {
         let mut arrived = std::mem::take(&mut self.log.maintenance.inbox.arrived);
         let bytes = std::mem::take(&mut self.log.maintenance.inbox.bytes);
@@ -130,7 +133,8 @@ impl Exchanges<'_> {
         inbox.acknowledge(self.log.state.committed().seq, effects);
     }
 
-    /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if there are any.
+    /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if
+    /// there are any.
     fn take_new<'e>(
         &mut self,
         from: PartitionId,
@@ -161,7 +165,8 @@ impl Exchanges<'_> {
     fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
         let definition = self.log.head.definitions.get(&id)?.clone();
         let change = WindowChange::Events(Record::of(entity, events));
-        // No write reads this window state before it commits. It is pending only so that the entity does not count as idle.
+        // No write reads this window state before it commits. It is pending only so that the entity does not
+        // count as idle.
         self.log
             .head
             .entities

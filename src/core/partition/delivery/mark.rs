@@ -22,8 +22,8 @@ impl Mark {
         Some(Mark { number: delivery.events.last()?.number(), fence })
     }
 
-    /// Whether an event that is announced for `earliest` or later may have been folded. A later primary may have delivered an
-    /// earlier attempt of the same write, whose number is lower.
+    /// Whether an event that is announced for `earliest` or later may have been folded. A later primary may
+    /// have delivered an earlier attempt of the same write, whose number is lower.
     pub(super) fn may_cover(&self, earliest: Position) -> bool {
         self.number >= earliest || self.fence > earliest
     }

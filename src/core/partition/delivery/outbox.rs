@@ -1,8 +1,9 @@
-//! The transactional outbox: events for other entities commit with their row, and are delivered from there (protocol rules 62,
-//! 63 and 65).
+//! The transactional outbox: events for other entities commit with their row, and are delivered from there
+//! (protocol rules 62, 63 and 65).
 //!
-//! The events are records in a hidden queue of the store, so they are replicated, copied and saved as rows are. One log entry
-//! trims those that are delivered. This module is the primary's index of that queue, which a new primary rebuilds.
+//! The events are records in a hidden queue of the store, so they are replicated, copied and saved as rows
+//! are. One log entry trims those that are delivered. This module is the primary's index of that queue, which
+//! a new primary rebuilds.
 
 use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
 
@@ -33,8 +34,8 @@ use crate::{
 
 /// The bytes at which a delivery is full.
 const DELIVERY_BYTES: usize = 64 << 10;
-/// The bytes at which a repeat is full. It only probes its target: else the whole backlog would be sent again and again while that is down, on
-/// the connections that replication uses.
+/// The bytes at which a repeat is full. It only probes its target: else the whole backlog would be sent again
+/// and again while that is down, on the connections that replication uses.
 const REPEAT_BYTES: usize = 4 << 10;
 /// The first and the longest wait for an acknowledgement, in microseconds. It doubles in between.
 const FIRST_RETRY_US: u64 = 25_000;
@@ -232,7 +233,8 @@ impl Outbox {
         self.entries.into_values().flat_map(|entry| entry.replies)
     }
 
-    /// Starts to deliver the events of an entry that was committed, and discards those of the maps that it drops.
+    /// Starts to deliver the events of an entry that was committed, and discards those of the maps that it
+    /// drops.
     pub(crate) fn deliver_committed(
         &mut self,
         entry: &Entry,
@@ -318,7 +320,8 @@ impl Exchanges<'_> {
         outbox.trim_us.get_or_insert(now_us + TRIM_AFTER_US);
     }
 
-    /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes delivered events.
+    /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes
+    /// delivered events.
     pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
         let outbox = &mut self.log.maintenance.outbox;
         let now_us = self.log.env.now.mono_us;
@@ -343,8 +346,8 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Trims the outboxes up to the oldest undelivered event. If that one is overdue, the delivered events behind it are removed one by
-    /// one, so that a target which is down holds back no others.
+    /// Trims the outboxes up to the oldest undelivered event. If that one is overdue, the delivered events
+    /// behind it are removed one by one, so that a target which is down holds back no others.
     fn trim(&mut self, effects: &mut Vec<Effect>) {
         let outbox = &mut self.log.maintenance.outbox;
         let now_us = self.log.env.now.mono_us;
@@ -396,7 +399,8 @@ pub(crate) fn outbox_puts<'a>(
     })
 }
 
-/// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
+/// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case
+/// (rule 65).
 pub(crate) fn check_targets(env: &ReplicaEnv, events: &[SectionEvent]) -> Result<()> {
     let full = &env.full_partitions;
     if full.is_empty() {

@@ -1,12 +1,15 @@
-//! A cache of an entity's window state with its pending events, so that a burst costs one fold for each event.
+//! A cache of an entity's window state with its pending events, so that a burst costs one fold for each
+//! event.
 
 use crate::rolling::{Event, Layout, WindowState};
 
-/// The folds that a partition spends on rebuilding overlays within [`PERIOD_US`]. More could outlast its lease.
+/// The folds that a partition spends on rebuilding overlays within [`PERIOD_US`]. More could outlast its
+/// lease.
 const FOLDS_PER_PERIOD: usize = 2_048;
 const PERIOD_US: u64 = 100_000;
 
-/// The committed window state with a prefix of the pending events. The default has none, and stands for the committed state itself.
+/// The committed window state with a prefix of the pending events. The default has none, and stands for the
+/// committed state itself.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     state: Vec<u8>,
@@ -23,7 +26,8 @@ impl Overlay {
         if self.len == 0 { committed } else { WindowState(&self.state) }
     }
 
-    /// Extends the prefix. Returns false if the budget runs out first. One event is free, as each read of a burst brings one.
+    /// Extends the prefix. Returns false if the budget runs out first. One event is free, as each read of a
+    /// burst brings one.
     pub(super) fn extend<'a>(
         &mut self,
         (committed, layout): (WindowState<'_>, &Layout),

@@ -1,4 +1,5 @@
-//! Pending events: those that reads have announced, and whose deliveries have not committed here (protocol rule 92).
+//! Pending events: those that reads have announced, and whose deliveries have not committed here (protocol
+//! rule 92).
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -72,8 +73,9 @@ impl PendingEvents {
         self.entities.is_empty()
     }
 
-    /// Answers a read from the committed window state and the pending events, and adds its own event to them. `values_of` evaluates
-    /// a window state. None if the read gets no answer now: it is then as if it had been lost.
+    /// Answers a read from the committed window state and the pending events, and adds its own event to them.
+    /// `values_of` evaluates a window state. None if the read gets no answer now: it is then as if it had
+    /// been lost.
     pub(super) fn read(
         &mut self,
         (source, read): (PartitionId, &mut Read),
@@ -126,8 +128,8 @@ impl PendingEvents {
         Some(values)
     }
 
-    /// Notes that the entry `seq` folds an event. One that was not announced joins the pending events of its entity, if there are
-    /// any, so that their overlay stays valid.
+    /// Notes that the entry `seq` folds an event. One that was not announced joins the pending events of its
+    /// entity, if there are any, so that their overlay stays valid.
     pub(super) fn note_delivery(
         &mut self,
         map: MapId,
@@ -192,7 +194,8 @@ impl PendingEvents {
         events.retain(|event| !is_folded(event));
     }
 
-    /// Drops the events that have timed out. Returns the rows to inquire about, by source and map: those of the previous sweep.
+    /// Drops the events that have timed out. Returns the rows to inquire about, by source and map: those of
+    /// the previous sweep.
     pub(super) fn sweep(&mut self) -> BTreeMap<(PartitionId, MapId), Vec<RowId>> {
         let mut inquiries = BTreeMap::<_, Vec<_>>::new();
         self.entities.retain(|Entity { section, key, events, overlay, .. }| {
@@ -217,7 +220,8 @@ impl PendingEvents {
         inquiries
     }
 
-    /// Drops the undelivered events of a section that an erasure selects by their entity and content (rule 95).
+    /// Drops the undelivered events of a section that an erasure selects by their entity and content (rule
+    /// 95).
     pub(crate) fn erase(&mut self, section: MapId, is_erased: impl Fn(&Key, Event<'_>) -> bool) {
         self.entities.retain(|entity| {
             for at in (0..entity.events.len()).rev() {
@@ -250,8 +254,8 @@ impl Entity {
         self.section == section && self.key.packed() == key
     }
 
-    /// Compares a read with the pending events of its row. It discards those of earlier primaries, and takes them off `bytes`: the
-    /// row is new at this primary, so they were lost in the failover.
+    /// Compares a read with the pending events of its row. It discards those of earlier primaries, and takes
+    /// them off `bytes`: the row is new at this primary, so they were lost in the failover.
     fn match_attempt(&mut self, source: PartitionId, read: &Read, bytes: &mut usize) -> Attempt {
         let Some(new) = &read.announcement else { return Attempt::First };
         let tenure = |of: &Announcement| (of.earliest.generation, of.tenure);

@@ -43,14 +43,16 @@ impl<'a> Exchanges<'a> {
         self.take_turn(turn, Arrival::Skip, effects);
     }
 
-    /// Whether a later delivery of its source has overtaken a read, and may have brought its event. If not, a repeat will show that.
+    /// Whether a later delivery of its source has overtaken a read, and may have brought its event. If not, a
+    /// repeat will show that.
     fn may_be_delivered(&self, from: PartitionId, read: &Read) -> bool {
         let mark = || Positions(&self.log).get::<Mark>(read.map.marks(), from.0.into());
         read.announcement.as_ref().is_some_and(|event| mark().may_cover(event.earliest))
             && !Mutant::AnnouncesAfterDelivery.is_on()
     }
 
-    /// Takes the message for a turn, and answers the reads that are due. One that gets no answer keeps its turn for its repeat.
+    /// Takes the message for a turn, and answers the reads that are due. One that gets no answer keeps its
+    /// turn for its repeat.
     fn take_turn(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
         let in_flight = &mut self.log.maintenance.in_flight;
         let now_us = self.log.env.now.mono_us;
@@ -87,7 +89,8 @@ impl<'a> Exchanges<'a> {
         let in_flight = &mut self.log.maintenance.in_flight;
         let now_us = self.log.env.now.mono_us;
         let record = store.read(section.table(), store.hash(read.key.packed()), read.key.packed());
-        // A lookup cannot wait for the removal of an overdue row, and treats it as removed already (rule 108).
+        // A lookup cannot wait for the removal of an overdue row, and treats it as removed already (rule
+        // 108).
         let record = record.filter(|row| !store.is_overdue(section.table(), row));
         if let Some(bytes) = excess_bytes(section, record.as_ref(), read) {
             effects.push(Effect::exchange(from, Exchange::TooLong(read.id, bytes)));
@@ -124,7 +127,8 @@ fn excess_bytes(section: &Section, record: Option<&Record>, read: &Read) -> Opti
     (bytes > read.max_bytes).then_some(bytes)
 }
 
-/// The values of a section, as a packed row. It has a status only if windows over labels have lost a value (protocol rule 94).
+/// The values of a section, as a packed row. It has a status only if windows over labels have lost a value
+/// (protocol rule 94).
 fn values(enricher: &Enricher, section: &Section, record: Option<&[u8]>, read: &Read) -> Values {
     let steps = StepBudget::for_row();
     let source = read.row.as_ref().and_then(|row| {

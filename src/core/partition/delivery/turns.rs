@@ -13,7 +13,8 @@ use embergrid_base::{
 use super::pending::Values;
 use crate::partition::{Effect, Exchange, OutboxEvent, Read, ReadId, replica::env::ReplicaEnv};
 
-/// The bytes above which the least recently used half of the batches is evicted. Their remaining reads become overdue.
+/// The bytes above which the least recently used half of the batches is evicted. Their remaining reads become
+/// overdue.
 const MAX_BYTES: usize = 4 << 20;
 /// About how many bytes an item takes in one of the maps.
 const ITEM_BYTES: usize = 128;

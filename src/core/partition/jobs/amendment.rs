@@ -1,7 +1,7 @@
 //! Amendments: the compare-and-swap by which jobs change stored rows (protocol rule 25).
 //!
-//! A job hands in each row as it was read and as it is to be. So no concurrent write, score or change of expiry is overwritten, and
-//! the partition keeps no state while a job computes.
+//! A job hands in each row as it was read and as it is to be. So no concurrent write, score or change of
+//! expiry is overwritten, and the partition keeps no state while a job computes.
 
 use std::fmt::Debug;
 
@@ -37,8 +37,8 @@ pub trait Rebase: Debug + Send + Sync {
     /// The amendment for the `latest` state of its row; none if it does not apply to that.
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, now: Timestamp) -> Option<Amendment>;
 
-    /// Whether a change of the map's bindings voids a batch. Otherwise all of it is rebased, since the bindings determine the
-    /// scores that an amendment voids.
+    /// Whether a change of the map's bindings voids a batch. Otherwise all of it is rebased, since the
+    /// bindings determine the scores that an amendment voids.
     fn needs_same_bindings(&self) -> bool {
         false
     }
@@ -67,7 +67,8 @@ impl Amendment {
 }
 
 impl WritePath<'_> {
-    /// Stores the amendments whose rows are unchanged, to the byte, and rebases the others. `known` is the map as the job has it.
+    /// Stores the amendments whose rows are unchanged, to the byte, and rebases the others. `known` is the
+    /// map as the job has it.
     pub(super) fn amend(&self, known: &MapView, kind: &dyn Rebase, batch: &[Amendment]) -> Result<Stored> {
         let view = if kind.needs_memory() { self.amendable(known) } else { self.unchanged(known) }?;
         let log = &self.log;

@@ -1,4 +1,5 @@
-//! Barriers: a job waits for a condition at the primary, and for the commit of all entries up to then (protocol rule 90).
+//! Barriers: a job waits for a condition at the primary, and for the commit of all entries up to then
+//! (protocol rule 90).
 
 use embergrid_base::types::{Error, JobId, MapId, Result, RowVersion};
 use serde::{Deserialize, Serialize};
@@ -23,17 +24,20 @@ pub struct Mark {
 pub enum Barrier {
     /// None: it only waits for the commit.
     Committed,
-    /// The partition has the job's definition of the map and its bindings, and there is memory for amendments.
+    /// The partition has the job's definition of the map and its bindings, and there is memory for
+    /// amendments.
     Definition,
     /// The map's events up to an earlier barrier are delivered.
     Delivered(Mark),
-    /// No row has expired that the windows of this map or section still count. Otherwise the reply is `invalid`.
+    /// No row has expired that the windows of this map or section still count. Otherwise the reply is
+    /// `invalid`.
     Unexpired(MapId),
     /// None. The reply has the [horizons](WorkReply::Horizons) of the map's windows.
     Horizons,
     /// The partition knows this update job, and has no batch of it under way.
     Idle(JobId),
-    /// The partition has the job's definition of the map, and the operations on it from before an earlier barrier have ended.
+    /// The partition has the job's definition of the map, and the operations on it from before an earlier
+    /// barrier have ended.
     Finished(Mark),
 }
 

@@ -17,7 +17,8 @@ use crate::{
 pub struct JobBatch {
     /// The recipient of the reply.
     pub origin: Origin,
-    /// The map and its bindings as the job knew them. If the partition has others, work that rests on them gets a `conflict`.
+    /// The map and its bindings as the job knew them. If the partition has others, work that rests on them
+    /// gets a `conflict`.
     pub map: Arc<MapView>,
     /// The content.
     pub work: JobWork,
@@ -28,11 +29,13 @@ pub struct JobBatch {
 pub enum JobWork {
     /// No change.
     Barrier(Barrier),
-    /// Changes of rows, in one entry. The reply waits for the delivery of their events, which is the back-pressure on a seed.
+    /// Changes of rows, in one entry. The reply waits for the delivery of their events, which is the
+    /// back-pressure on a seed.
     Amend(Arc<dyn Rebase>, Arc<[Amendment]>),
     /// The next keys of an update job, in scan order. Those up to its position are skipped.
     Update(JobId, Vec<Key>),
-    /// A barrier from which on the events of some window states are journalled. The reply is `Done` if there is nothing to rebuild.
+    /// A barrier from which on the events of some window states are journalled. The reply is `Done` if there
+    /// is nothing to rebuild.
     OpenJournal(Arc<Rebuild>),
     /// Reads the events in a journal, for a verification.
     ReadJournal(Arc<Rebuild>, Vec<JournalPosition>),
@@ -49,7 +52,8 @@ pub enum JobWork {
     Activate,
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
-    /// Rows, marks or watermarks of a backup, with their table. They keep their versions. Those that are there already are skipped.
+    /// Rows, marks or watermarks of a backup, with their table. They keep their versions. Those that are
+    /// there already are skipped.
     RestoreRows(MapId, Vec<Record>),
     /// Window states of a backup, with the id of their map or [section](MapId::section).
     RestoreWindowStates(MapId, Vec<Record>),

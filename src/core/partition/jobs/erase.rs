@@ -1,4 +1,5 @@
-//! The primary's side of an erasure (protocol rule 95). The job names candidates, and the primary judges their latest state.
+//! The primary's side of an erasure (protocol rule 95). The job names candidates, and the primary judges
+//! their latest state.
 
 use embergrid_base::types::{Key, MapId, Result};
 use smallvec::SmallVec;

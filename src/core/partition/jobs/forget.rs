@@ -14,8 +14,9 @@ use crate::{
     store::Record,
 };
 
-/// The changes that drop the window states of these entities under all `ids`, unless an entity has an event after `idle_since`.
-/// Without that time, an entity loses its latest row too: idle entities are those that the latest map is there to report.
+/// The changes that drop the window states of these entities under all `ids`, unless an entity has an event
+/// after `idle_since`. Without that time, an entity loses its latest row too: idle entities are those that
+/// the latest map is there to report.
 pub(crate) fn forget(
     path: &mut WritePath<'_>,
     ids: &[MapId],

@@ -1,4 +1,5 @@
-//! Journals: the events that reach window states while a job rebuilds them from rows (protocol rules 36 and 91).
+//! Journals: the events that reach window states while a job rebuilds them from rows (protocol rules 36 and
+//! 91).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +27,8 @@ pub struct Rebuild {
     pub(crate) scope: RebuildScope,
     /// Whether it replaces only the series that are not ready.
     pub(crate) is_backfill: bool,
-    /// The limit for the journals of all its clones together. One that grows beyond it is dropped, and its partition starts over.
+    /// The limit for the journals of all its clones together. One that grows beyond it is dropped, and its
+    /// partition starts over.
     max_bytes: usize,
     total_bytes: Arc<AtomicUsize>,
 }
@@ -51,7 +53,8 @@ pub struct JournalPosition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalReading {
     pub(crate) events: Vec<u8>,
-    /// For the map's own entity, the number of series that this partition serves. The others await their backfill.
+    /// For the map's own entity, the number of series that this partition serves. The others await their
+    /// backfill.
     pub(crate) ready_series: usize,
 }
 

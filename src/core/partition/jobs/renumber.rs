@@ -1,7 +1,8 @@
 //! Renumbers the records of one map of a backup for a cluster that is running (protocol rule 104).
 //!
-//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. A restored row gets the version of the
-//! entry that stores it, as any written row does. Latest rows and all other records get the lowest version.
+//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. A restored row
+//! gets the version of the entry that stores it, as any written row does. Latest rows and all other records
+//! get the lowest version.
 
 use std::collections::HashMap;
 
@@ -20,7 +21,8 @@ use crate::{
     store::{Lineage, Parts, Record},
 };
 
-/// Gives a renumbered row the version of the entry that stores it. Other records, and those of a whole cluster, stay as they are.
+/// Gives a renumbered row the version of the entry that stores it. Other records, and those of a whole
+/// cluster, stay as they are.
 pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, seq: Seq) -> Record {
     let is_renumbered = view.restoring.as_ref().is_some_and(|open| !open.fills_cluster());
     match is_renumbered && table == map.map.id && map.map.latest_of.is_none() {
@@ -29,7 +31,8 @@ pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, se
     }
 }
 
-/// The renumbering of the records that one partition has saved. The rows of a latest map must come before those of its parent.
+/// The renumbering of the records that one partition has saved. The rows of a latest map must come before
+/// those of its parent.
 #[derive(Debug)]
 pub struct Renumbering {
     /// No row of the backup has a higher version.
@@ -86,7 +89,8 @@ impl Renumbering {
         }))
     }
 
-    /// The packed row with a creation before every entry of this cluster; none if the map has no rolling features.
+    /// The packed row with a creation before every entry of this cluster; none if the map has no rolling
+    /// features.
     fn with_creation(&self, map: &MapView, record: &Record) -> Result<Option<Vec<u8>>> {
         let Some(plan) = &map.rolling else { return Ok(None) };
         let row = RowRef::trusted(&plan.schema, record.value())?;
@@ -101,7 +105,8 @@ impl Renumbering {
             editor.set(column, Scalar::I64(creation))?;
             editor.finish()
         });
-        // The column does not fit into a row at the size limit. That row loses its place in the order, but is restored.
+        // The column does not fit into a row at the size limit. That row loses its place in the order, but is
+        // restored.
         if row.is_null(plan.created) { Ok(edited.ok()) } else { edited.map(Some) }
     }
 }

@@ -21,16 +21,16 @@ use crate::{
     store::Record,
 };
 
-/// Whether a backup has a record of a table that [is backed up](MapId::is_backed_up). The marks of deliveries are positions in
-/// the logs of this cluster, and mean nothing in another.
+/// Whether a backup has a record of a table that [is backed up](MapId::is_backed_up). The marks of deliveries
+/// are positions in the logs of this cluster, and mean nothing in another.
 pub fn is_saved(table: MapId, record: &Record) -> bool {
     table != table.marks() || is_high_water_mark(record)
 }
 
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
-/// `origin` is the partition that has saved the record; none if the backup has another number of partitions. Watermarks are
-/// then left out, because nothing tells their new partition.
+/// `origin` is the partition that has saved the record; none if the backup has another number of partitions.
+/// Watermarks are then left out, because nothing tells their new partition.
 pub fn restored_partitions(
     table: MapId,
     record: &Record,

@@ -40,8 +40,8 @@ pub(super) fn outdated() -> Error {
 }
 
 impl WritePath<'_> {
-    /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until everything appended
-    /// before has committed.
+    /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until
+    /// everything appended before has committed.
     pub(crate) fn handle_job(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
         if let Err(error) = self.log.check_serving() {
             return effects.push(Effect::WorkReply(origin, Err(error)));

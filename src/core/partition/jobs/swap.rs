@@ -107,8 +107,8 @@ impl WritePath<'_> {
         Ok(Stored::new(changes))
     }
 
-    /// Lets later writes read a window state that the next entry stores. Events that wait for their scores follow that entry in the
-    /// log, but those writes count them already.
+    /// Lets later writes read a window state that the next entry stores. Events that wait for their scores
+    /// follow that entry in the log, but those writes count them already.
     pub(super) fn admit_replacement(
         &mut self,
         id: MapId,

@@ -1,7 +1,7 @@
 //! A primary's part in the [memory pools](MemoryPool) of the maps with a `max_memory` (protocol rule 109).
 //!
-//! A row is charged when its entry is appended, so that a slow backup does not let the map overshoot its limit. Window states are
-//! charged at the commit, because their size is known only then.
+//! A row is charged when its entry is appended, so that a slow backup does not let the map overshoot its
+//! limit. Window states are charged at the commit, because their size is known only then.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -92,8 +92,8 @@ impl Charges {
         self.update_used(changes, store);
     }
 
-    /// Ends the uncommitted charge of an entry. Call it before the entry is applied, which drops its old row, and
-    /// [`update_used`](Self::update_used) afterwards.
+    /// Ends the uncommitted charge of an entry. Call it before the entry is applied, which drops its old row,
+    /// and [`update_used`](Self::update_used) afterwards.
     #[inline]
     pub(crate) fn note_committed(&mut self, changes: &[Change]) {
         self.add_uncommitted(changes, -1);
@@ -128,7 +128,8 @@ impl Charges {
         }
     }
 
-    /// Refuses a write that adds bytes to a map whose pool is full. A cache takes every write, and its worker evicts other rows.
+    /// Refuses a write that adds bytes to a map whose pool is full. A cache takes every write, and its worker
+    /// evicts other rows.
     #[inline]
     pub(crate) fn check(&self, map: &Map, before: Option<&Record>, value: &[u8]) -> Result<()> {
         let Some(max_memory) = map.max_memory else { return Ok(()) };

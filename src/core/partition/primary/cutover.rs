@@ -40,8 +40,8 @@ impl Primary<'_> {
         self.primary.head.catalog = view.version;
         // Without the first entry there would be no maps to write to.
         if before.maps.is_empty() || !Mutant::CutsOverSilently.is_on() {
-            // A new primary has no view yet. It serves once all its entries are committed, so the store has the
-            // maps of the last one.
+            // A new primary has no view yet. It serves once all its entries are committed, so the store has
+            // the maps of the last one.
             let mut cutover = match before.version == CatalogVersion::default() {
                 true => view.first_cutover(self.state.store.maps()),
                 false => view.cutover(before.maps.keys().copied()),
@@ -82,8 +82,8 @@ impl Primary<'_> {
         self.log().follow_time_back();
     }
 
-    /// The changes that give window states the series of a catalog version. Those of a new map need no backfill, unless its
-    /// backup says so.
+    /// The changes that give window states the series of a catalog version. Those of a new map need no
+    /// backfill, unless its backup says so.
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
             let ready = match self.primary.head.definitions.get(&map) {

@@ -26,7 +26,8 @@ impl DeferredInputs {
 }
 
 impl Primary<'_> {
-    /// Defers an input that only a serving primary can handle. Requests count against the admission limits meanwhile.
+    /// Defers an input that only a serving primary can handle. Requests count against the admission limits
+    /// meanwhile.
     pub(crate) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),

@@ -1,5 +1,5 @@
-//! The entities with changes that are not committed yet: their window states as they will be, and the order of their events
-//! (protocol rules 29 and 30).
+//! The entities with changes that are not committed yet: their window states as they will be, and the order
+//! of their events (protocol rules 29 and 30).
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,8 @@ pub(crate) struct AdmittedEvent {
     pub(crate) event: Record,
     /// Whether its write is in the entity's queue. One that need not wait never is.
     pub(crate) is_queued: bool,
-    /// Whether it replaces its entity's latest row even if that has a later time, which is probably wrong (rule 101).
+    /// Whether it replaces its entity's latest row even if that has a later time, which is probably wrong
+    /// (rule 101).
     pub(crate) overtakes_outliers: bool,
 }
 
@@ -82,7 +83,8 @@ impl PendingEntities {
         self.entities.insert_unique(hash(&pending), pending, hash);
     }
 
-    /// The writes of an entity that wait for their scores or their turn; none if all of its changes are committed.
+    /// The writes of an entity that wait for their scores or their turn; none if all of its changes are
+    /// committed.
     pub(crate) fn queue(&self, map: MapId, entity: &[u8]) -> Option<&VecDeque<OpId>> {
         Some(&self.entities.find(xxh3_64(entity), |pending| pending.is(map, entity))?.queue)
     }
@@ -114,8 +116,8 @@ impl PendingEntities {
         self.entities.iter().flat_map(|pending| pending.queue.iter().copied())
     }
 
-    /// Notes the commit of a change, and returns its fold if it was the entity's last. One that an earlier primary has admitted is not
-    /// known here.
+    /// Notes the commit of a change, and returns its fold if it was the entity's last. One that an earlier
+    /// primary has admitted is not known here.
     pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) -> Option<Fold> {
         let mut pending =
             self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity)).ok()?;

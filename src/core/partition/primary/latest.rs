@@ -1,7 +1,8 @@
 //! The rows of latest maps (protocol rule 101): every change of one is made here.
 //!
-//! A latest row has the version with which its event was created, and so knows that event's row among the others of the entity. Its
-//! expiry time is the time at which the entity falls silent, and after that the time at which it is forgotten.
+//! A latest row has the version with which its event was created, and so knows that event's row among the
+//! others of the entity. Its expiry time is the time at which the entity falls silent, and after that the
+//! time at which it is forgotten.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -48,7 +49,8 @@ impl LogWriter<'_> {
         changes.extend(refreshed);
     }
 
-    /// Copies the new values of a stored row, if its entity's latest row shows it. That neither begins nor ends a silence.
+    /// Copies the new values of a stored row, if its entity's latest row shows it. That neither begins nor
+    /// ends a silence.
     fn refresh_latest(&self, parent: &MapView, row: &Record) -> Option<Change> {
         let (plan, old) = self.latest_showing(parent, row)?;
         let value = project(parent, row, plan.silent(old.value())).filter(|value| value != old.value())?;
@@ -56,7 +58,8 @@ impl LogWriter<'_> {
         Some(Change::Scored { map: plan.map, old, new })
     }
 
-    /// Flags a row whose expiry time has come as silent; none unless it is a latest row that awaits this. Any other row expires.
+    /// Flags a row whose expiry time has come as silent; none unless it is a latest row that awaits this. Any
+    /// other row expires.
     pub(crate) fn flag_silent(&self, map: MapId, old: &Record) -> Option<Change> {
         let parent = self.view.maps.get(&self.view.maps.get(&map)?.map.latest_of?)?;
         let plan = parent.latest.as_ref()?;
@@ -68,7 +71,8 @@ impl LogWriter<'_> {
         Some(Change::Scored { map, old: old.clone(), new })
     }
 
-    /// Removes the latest row of an entity, which is given by the key of its window state; none if it has no such row.
+    /// Removes the latest row of an entity, which is given by the key of its window state; none if it has no
+    /// such row.
     pub(crate) fn remove_latest(&self, parent: &MapView, entity: &Key) -> Option<Change> {
         let KeyRef::Bytes(entity) = entity.payload() else { return None };
         let (plan, old) = self.latest_of(parent, entity)?;

@@ -121,8 +121,8 @@ impl LogWriter<'_> {
         self.head.partition_time(self.env.now.wall)
     }
 
-    /// Keeps the start of serving from lying in the future after partition time was set back. Otherwise rows would count as
-    /// overdue that are not due yet, and could not be read until they are.
+    /// Keeps the start of serving from lying in the future after partition time was set back. Otherwise rows
+    /// would count as overdue that are not due yet, and could not be read until they are.
     pub(crate) fn follow_time_back(&mut self) {
         let now = self.partition_time();
         if now < self.state.store.serving_since() {
@@ -136,8 +136,8 @@ impl LogWriter<'_> {
         Some(Timestamp(self.partition_time().0.saturating_add(ms)))
     }
 
-    /// The latest version of a row, over which operations are resolved: appended to the log, or else committed
-    /// (rule 7).
+    /// The latest version of a row, over which operations are resolved: appended to the log, or else
+    /// committed (rule 7).
     pub(crate) fn latest(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
         if !self.state.tail.is_empty()
             && !Mutant::ResolvesOverCommitted.is_on()
@@ -179,8 +179,8 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule 12). An
-    /// expiry or a missing score, which add only a few bytes, are always accepted.
+    /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule
+    /// 12). An expiry or a missing score, which add only a few bytes, are always accepted.
     pub(crate) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
         if self.env.full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
@@ -221,7 +221,8 @@ impl LogWriter<'_> {
         self.env.now.wall.known().map(drop)
     }
 
-    /// Sends a reply once the last entry is committed and its events are delivered, for which it waits `wait_us` at most.
+    /// Sends a reply once the last entry is committed and its events are delivered, for which it waits
+    /// `wait_us` at most.
     pub(crate) fn reply_after_delivery(
         &mut self,
         reply: PendingReply,
@@ -236,7 +237,8 @@ impl LogWriter<'_> {
         }
     }
 
-    /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
+    /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to
+    /// have it.
     pub(crate) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
         debug_assert_eq!(*self.phase, Phase::Serving, "only a primary that serves appends");
         let position = self.next_position();
@@ -366,8 +368,9 @@ impl LogWriter<'_> {
         self.state.publish_and_trim(self.env, effects);
     }
 
-    /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their requests
-    /// do not count as operations in progress: the entries are committed before any request is admitted.
+    /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their
+    /// requests do not count as operations in progress: the entries are committed before any request is
+    /// admitted.
     pub(crate) fn adopt_tail(&mut self) {
         let entries: Vec<_> = self.state.tail.iter().cloned().collect();
         for entry in entries {

@@ -1,7 +1,8 @@
 //! The primary of a partition: orders operations, commits them and answers clients.
 //!
-//! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes an operation to its
-//! entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`] talks to other partitions.
+//! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes
+//! an operation to its entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`]
+//! talks to other partitions.
 //!
 //! [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a client's request. The concerns
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of

@@ -17,7 +17,8 @@ use crate::{
     store::{KeyHash, Record},
 };
 
-/// So many entries at the front of the tail are searched one by one, if they have no more changes than this. Most tails are that short.
+/// So many entries at the front of the tail are searched one by one, if they have no more changes than this.
+/// Most tails are that short.
 const MAX_UNINDEXED: usize = 4;
 
 /// A reply that is sent when an entry commits.
@@ -49,7 +50,8 @@ impl PendingReply {
 pub(crate) struct OnCommit {
     /// The replies to the entry's own request and its retries.
     pub(crate) replies: SmallVec<[PendingReply; 1]>,
-    /// The replies to other requests, whose answers may rest on the entry. They do not wait for the delivery of its events.
+    /// The replies to other requests, whose answers may rest on the entry. They do not wait for the delivery
+    /// of its events.
     pub(crate) others: Vec<PendingReply>,
     /// Given back to the admission limits.
     pub(crate) cost: Option<Cost>,

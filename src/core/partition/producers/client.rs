@@ -55,8 +55,8 @@ impl WritePath<'_> {
         effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
     }
 
-    /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if another request has
-    /// used its id, or if the replica does not serve.
+    /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if
+    /// another request has used its id, or if the replica does not serve.
     fn first_attempt(&mut self, request: &Request) -> Result<Option<FirstAttempt>, Error> {
         let WritePath { log, table, .. } = self;
         log.check_serving().map_err(|error| not_done(request, error))?;
@@ -95,7 +95,8 @@ impl WritePath<'_> {
             FirstAttempt::Waiting(op) => {
                 let displaced =
                     self.table.operation_mut(op).and_then(|first| first.add_retry(request.origin));
-                // A session waits only for its last attempt. With a key, each attempt is a request that somebody waits for.
+                // A session waits only for its last attempt. With a key, each attempt is a request that
+                // somebody waits for.
                 if let Some(origin) = displaced.filter(|_| request.is_keyed()) {
                     let error = Error::overloaded("too many repeats of the write wait for its first attempt");
                     effects.push(Effect::Reply { origin, answer: Err(error.hint("retry after a pause")) });
@@ -108,7 +109,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a failover (rule 63).
+    /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a
+    /// failover (rule 63).
     fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
         let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
         let version = if let PendingReply::Client(_, Ok(outcome)) = &reply { outcome.version } else { None };
@@ -166,8 +168,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Refuses a new request with a key if a node that would have to keep its answer has reached its memory limit, or the
-    /// share of keys at this node is full.
+    /// Refuses a new request with a key if a node that would have to keep its answer has reached its memory
+    /// limit, or the share of keys at this node is full.
     fn check_memory_for_key(&self, id: RequestId, request: &Request) -> Result<(), Error> {
         let env = &self.log.env;
         let acknowledged_below = request.acknowledged_below;
@@ -195,8 +197,9 @@ impl WritePath<'_> {
         }
     }
 
-    /// Detaches a write that has overtaken its predecessor (rule 58) from its key, so that the refusal is not recorded: the write
-    /// is sent again under the same key. Its retries belong to other chains, and are told to try again.
+    /// Detaches a write that has overtaken its predecessor (rule 58) from its key, so that the refusal is not
+    /// recorded: the write is sent again under the same key. Its retries belong to other chains, and are told
+    /// to try again.
     pub(crate) fn detach_idempotency_key(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) {
         let Some(id) = op.request.id.take_if(|id| id.session.is_keyed()) else { return };
         self.log.state.sessions.release(id);
@@ -241,7 +244,8 @@ impl WritePath<'_> {
             replies.drain(..).for_each(|reply| reply.send(effects));
         }
         if answered.is_none() && changes.is_empty() {
-            // The answer may rest on uncommitted entries, and must not reveal them before they commit (rule 7).
+            // The answer may rest on uncommitted entries, and must not reveal them before they commit (rule
+            // 7).
             for reply in replies {
                 self.log.head.pending.reply_after_all(reply, effects);
             }
@@ -265,8 +269,9 @@ fn evicted(number: u64) -> Error {
     .hint("it may have taken effect: read the row to find out")
 }
 
-/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken effect, so it lets
-/// only a request with an id be retried; `not_primary` says that nothing was done (rule 18).
+/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken
+/// effect, so it lets only a request with an id be retried; `not_primary` says that nothing was done (rule
+/// 18).
 #[cold]
 fn not_done(request: &Request, error: Error) -> Error {
     match request.id {

@@ -10,6 +10,6 @@ pub(super) mod sweep;
 pub(super) mod update;
 pub(super) mod update_job;
 
-/// The longest wait of a batch's reply for the delivery of context events, in microseconds. It slows a source or a job to the pace
-/// of their targets.
+/// The longest wait of a batch's reply for the delivery of context events, in microseconds. It slows a source
+/// or a job to the pace of their targets.
 const DELIVERY_WAIT_US: u64 = 1_000_000;

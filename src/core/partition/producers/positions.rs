@@ -1,7 +1,7 @@
 //! Positions: monotonic values that commit with the rows that they count (protocol rules 64, 69 and 83).
 //!
-//! Each is a row of a hidden table, under the id of its split, job or source partition. So it is replicated, logged, copied and
-//! checksummed with the rows.
+//! Each is a row of a hidden table, under the id of its split, job or source partition. So it is replicated,
+//! logged, copied and checksummed with the rows.
 
 use embergrid_base::types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
 
@@ -54,7 +54,8 @@ impl Positions<'_> {
         P::of(self.0.latest_by_key(table, key_of(id).packed()).as_ref())
     }
 
-    /// The change by which the next entry raises a position, and its value before; none if it is that high already.
+    /// The change by which the next entry raises a position, and its value before; none if it is that high
+    /// already.
     #[inline]
     pub(crate) fn raise<P: Monotonic>(&self, table: MapId, id: u64, to: &P) -> Option<(Change, P)> {
         let key = key_of(id);
@@ -65,7 +66,8 @@ impl Positions<'_> {
         Some((Change::Put { map: table, old, new }, before))
     }
 
-    /// The changes that drop the positions of the splits, sources and jobs that a catalog version does not have.
+    /// The changes that drop the positions of the splits, sources and jobs that a catalog version does not
+    /// have.
     pub(crate) fn drop_closed(&self, view: &View) -> Vec<Change> {
         let splits = self.retain(MapId::WATERMARKS, |id| view.splits.contains_key(&SplitId(id)));
         let jobs = self.retain(MapId::JOB_POSITIONS, |id| view.updates.contains_key(&JobId(id as u32)));

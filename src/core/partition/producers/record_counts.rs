@@ -81,7 +81,8 @@ impl RecordCounts {
     }
 }
 
-/// The column of a label that is true without a time. None also in a map without event times, where no window could count it.
+/// The column of a label that is true without a time. None also in a map without event times, where no window
+/// could count it.
 fn undated_label(record: &Record, map: &MapView) -> Option<u16> {
     let row = RowRef::trusted(&map.rolling.as_ref()?.schema, record.value()).ok()?;
     let mut labels = map.enricher.as_ref()?.labels.iter().filter_map(|label| label.dated);

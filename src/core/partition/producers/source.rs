@@ -1,8 +1,9 @@
-//! The batches of sources: admitted in order, scored in parallel, appended in order (protocol rules 69 to 71).
+//! The batches of sources: admitted in order, scored in parallel, appended in order (protocol rules 69 to
+//! 71).
 //!
-//! A record takes the path of a client's write. While earlier records of its batch wait for their scores, it is admitted only
-//! if it can wait in line behind them. An admitted event must be committed (rule 29), so none is admitted behind a record that
-//! may still be refused.
+//! A record takes the path of a client's write. While earlier records of its batch wait for their scores, it
+//! is admitted only if it can wait in line behind them. An admitted event must be committed (rule 29), so
+//! none is admitted behind a record that may still be refused.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -91,7 +92,8 @@ impl Ingestion {
         self.running.iter().flat_map(|run| run.waiting.iter().copied())
     }
 
-    /// Drops the sweeps of the splits that take no batches any more, and gives running batches the rules for the new schemas.
+    /// Drops the sweeps of the splits that take no batches any more, and gives running batches the rules for
+    /// the new schemas.
     pub(crate) fn cut_over(&mut self, view: &View) {
         for run in &mut self.running {
             if let Some(split) = run.batch.splits(view).flatten().next() {
@@ -140,8 +142,9 @@ impl Ingestion {
         run.expect("a batch outlives its records")
     }
 
-    /// Takes the first queued batch that may begin. Batches without turns run one at a time. One with turns does not wait for other
-    /// readers: two of them could each hold a partition that the other's earlier turns need (rule 93).
+    /// Takes the first queued batch that may begin. Batches without turns run one at a time. One with turns
+    /// does not wait for other readers: two of them could each hold a partition that the other's earlier
+    /// turns need (rule 93).
     fn pop_runnable(&mut self) -> Option<(Origin, SourceBatch)> {
         let at = self.queued.iter().position(|(origin, batch)| {
             let has_turns = has_turns(batch);
@@ -159,8 +162,8 @@ impl Ingestion {
             || Mutant::AppendsAsScored.is_on()
     }
 
-    /// Takes back the admission of a new record that cannot wait in line, if earlier ones are parked. It has changed nothing, and is
-    /// admitted again when they are appended.
+    /// Takes back the admission of a new record that cannot wait in line, if earlier ones are parked. It has
+    /// changed nothing, and is admitted again when they are appended.
     pub(crate) fn postpone_if_behind(&mut self, record: &Operation) -> bool {
         let run = self.run_of(record);
         if record.id.is_some() || run.waiting.is_empty() {
@@ -358,7 +361,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Takes one action of a sweep. Its record stays the next one until the scan ends, and only then raises the watermark.
+    /// Takes one action of a sweep. Its record stays the next one until the scan ends, and only then raises
+    /// the watermark.
     fn advance_sweep(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let action = self.table.ingestion.sweep_action(at, &self.log);
         let Ingestion { running, sweeps, .. } = &mut self.table.ingestion;
@@ -386,7 +390,8 @@ impl WritePath<'_> {
             && self.table.write(*last).is_some_and(|last| last.event.is_some() || last.map.rolling.is_none())
     }
 
-    /// Completes the record with this index: appends its changes together with its watermark, or stops the batch before it.
+    /// Completes the record with this index: appends its changes together with its watermark, or stops the
+    /// batch before it.
     pub(crate) fn complete_record(
         &mut self,
         index: u32,
@@ -424,7 +429,8 @@ impl WritePath<'_> {
             }
             run.counts.late += u32::from(is_late);
 
-            // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is nothing to report.
+            // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is
+            // nothing to report.
             if let Some(column) = differing_column
                 && record.op != RecordOp::Remove
             {
@@ -449,7 +455,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Gives up the turns of the records that a batch has not reached. Later records of their round go on without them.
+    /// Gives up the turns of the records that a batch has not reached. Later records of their round go on
+    /// without them.
     fn skip_rest(&self, run: &mut Run, effects: &mut Vec<Effect>) {
         let rest = run.batch.records.iter_mut().skip(run.next as usize);
         for record in rest.filter(|record| !record.turns.is_empty()) {
@@ -459,7 +466,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Raises the watermarks of a complete batch to the ends of its ranges, in one entry, and replies once that is committed.
+    /// Raises the watermarks of a complete batch to the ends of its ranges, in one entry, and replies once
+    /// that is committed.
     fn end_batch(&mut self, mut run: Run, effects: &mut Vec<Effect>) {
         self.skip_rest(&mut run, effects);
         let ranges = run.batch.ranges.iter().filter(|_| run.stop.is_none());

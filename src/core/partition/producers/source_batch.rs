@@ -1,7 +1,7 @@
 //! Batches of a source's records, and the watermarks that make them idempotent (protocol rules 69 to 71).
 //!
-//! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the hidden table
-//! [`MapId::WATERMARKS`], and changes in the entry that writes the record's row.
+//! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the
+//! hidden table [`MapId::WATERMARKS`], and changes in the entry that writes the record's row.
 
 use std::{num::NonZeroI64, sync::Arc};
 
@@ -21,12 +21,15 @@ use crate::{
 
 /// The records of one source for one partition.
 ///
-/// The reply is a [`BatchReply`]. An error that is [about a record](is_refusal) always concerns the first one.
+/// The reply is a [`BatchReply`]. An error that is [about a record](is_refusal) always concerns the first
+/// one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SourceBatch {
-    /// The [resource version](crate::catalog::Connector::resource_version) of the source that has decoded the records.
+    /// The [resource version](crate::catalog::Connector::resource_version) of the source that has decoded the
+    /// records.
     pub resource_version: u64,
-    /// The ranges that it covers, of different splits. It has all records of these ranges that belong to the partition.
+    /// The ranges that it covers, of different splits. It has all records of these ranges that belong to the
+    /// partition.
     pub ranges: Vec<SplitRange>,
     /// The records. Those of one split have rising offsets.
     pub records: Vec<SourceRecord>,
@@ -56,19 +59,21 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
-    /// Whether the record stands for one that `where` has dropped: it removes the row, or brings only the labels of an event.
-    /// Most of those find no row.
+    /// Whether the record stands for one that `where` has dropped: it removes the row, or brings only the
+    /// labels of an event. Most of those find no row.
     pub is_filtered: bool,
-    /// The position of the change in the origin's own log, if the record states one. A change that is delivered again has a new
-    /// offset, but the same position.
+    /// The position of the change in the origin's own log, if the record states one. A change that is
+    /// delivered again has a new offset, but the same position.
     pub position: Option<u64>,
-    /// The time of the change at the origin, if that is known. It dates a label that states no time, however far behind the source is.
+    /// The time of the change at the origin, if that is known. It dates a label that states no time, however
+    /// far behind the source is.
     pub changed_at: Option<Timestamp>,
     /// Set if the record is a row of a snapshot of its table, and not a change.
     pub snapshot: Option<SnapshotKind>,
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
-    /// The admission time of its event, which the reader fills in too: see [`Precedence`](embergrid_base::types::Precedence).
+    /// The admission time of its event, which the reader fills in too: see
+    /// [`Precedence`](embergrid_base::types::Precedence).
     pub batch_time_us: Option<NonZeroI64>,
     /// Set if it is a dead letter that is sent again.
     pub guard: Option<Box<RetryGuard>>,
@@ -93,7 +98,8 @@ pub struct RetryGuard {
 }
 
 impl SourceBatch {
-    /// The batch that retries one record. It has no range and moves no watermark, so the source need not be running.
+    /// The batch that retries one record. It has no range and moves no watermark, so the source need not be
+    /// running.
     pub fn retry(source: &Source, mut record: SourceRecord, expected: Option<RowVersion>) -> Self {
         // The mark of the newest split saves the row from a resync that is under way.
         record.split = source.splits.keys().next_back().copied().unwrap_or(record.split);
@@ -140,19 +146,23 @@ impl SourceRecord {
 pub enum RecordOp {
     /// Writes this packed row, which was checked against the map's schema; or the bytes of a plain map.
     Put(Bytes),
-    /// Writes a row that the map may have had before. Its kind says what happens if the map lacks the row (protocol rule 97).
+    /// Writes a row that the map may have had before. Its kind says what happens if the map lacks the row
+    /// (protocol rule 97).
     Replace(Box<Replacement>),
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
-    /// The origin has deleted the row. Only a state map removes it: see [`DeleteEffect`](crate::catalog::DeleteEffect).
+    /// The origin has deleted the row. Only a state map removes it: see
+    /// [`DeleteEffect`](crate::catalog::DeleteEffect).
     Remove,
-    /// Saves the stored row from the sweep of this split: the origin still has it, but its values could not be read (rule 98).
+    /// Saves the stored row from the sweep of this split: the origin still has it, but its values could not
+    /// be read (rule 98).
     Keep,
     /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
     Sweep,
 }
 
-/// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed it.
+/// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// As in [`RecordOp::Put`], but the `unchanged` columns are null, even if they are not nullable.
@@ -168,11 +178,12 @@ pub struct Replacement {
 /// The cause of a [`Replacement`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementKind {
-    /// The origin has changed a row. A state map inserts it. An event map skips it, because the event may have expired or been
-    /// erased, or may have counted under another key.
+    /// The origin has changed a row. A state map inserts it. An event map skips it, because the event may
+    /// have expired or been erased, or may have counted under another key.
     #[default]
     Update,
-    /// A snapshot has read a row that may be new to the map. It is an event only if it is newer than every expired row.
+    /// A snapshot has read a row that may be new to the map. It is an event only if it is newer than every
+    /// expired row.
     Upsert,
     /// The record only rewrites a stored row, which keeps its expiry.
     Refresh,
@@ -237,7 +248,8 @@ impl RecordOp {
 /// A partition's reply to a [`SourceBatch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchReply {
-    /// The first records are committed. If that is all of them, the watermarks have reached the ends of the ranges.
+    /// The first records are committed. If that is all of them, the watermarks have reached the ends of the
+    /// ranges.
     Taken {
         /// Their number.
         records: u32,
@@ -273,9 +285,11 @@ pub struct RecordCounts {
     pub differing: u32,
     /// The index of such a column, for the last of them.
     pub differing_column: Option<u16>,
-    /// The changes that were skipped, because their row has the labels of a later [position](SourceRecord::position).
+    /// The changes that were skipped, because their row has the labels of a later
+    /// [position](SourceRecord::position).
     pub redelivered: u32,
-    /// The replacements that [may have moved](Replacement::may_have_moved) a row of a state map, and found no row.
+    /// The replacements that [may have moved](Replacement::may_have_moved) a row of a state map, and found no
+    /// row.
     pub untraced: u32,
     /// The records that do not count among those of the source: the ones that only serve a resync, and the
     /// [filtered](SourceRecord::is_filtered) ones that found no row.

@@ -1,7 +1,7 @@
 //! Mark and sweep: finds the rows that a resync has not put again (protocol rule 98).
 //!
-//! Each attempt of the sweep's record takes one bounded step, and its reply waits for the commit of that step. The scan is soft state:
-//! a new primary begins it again, and finds the rows that are left.
+//! Each attempt of the sweep's record takes one bounded step, and its reply waits for the commit of that
+//! step. The scan is soft state: a new primary begins it again, and finds the rows that are left.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -24,7 +24,8 @@ const BYTES_PER_WORK: usize = 256;
 pub(super) struct Sweep {
     map: MapId,
     mark: SourceMark,
-    /// The last entry that may have put a row of an older split. The store has that row only after the commit.
+    /// The last entry that may have put a row of an older split. The store has that row only after the
+    /// commit.
     barrier: Seq,
     next_shard: usize,
     candidates: Vec<Record>,

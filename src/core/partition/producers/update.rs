@@ -1,7 +1,7 @@
 //! The batches of update jobs (protocol rule 83).
 //!
-//! Each row takes the path of a client's write. A job has one row under way at a time, so its rows are appended in the order of
-//! their keys, and it holds one lock at most. It does not wait for their commit.
+//! Each row takes the path of a client's write. A job has one row under way at a time, so its rows are
+//! appended in the order of their keys, and it holds one lock at most. It does not wait for their commit.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +121,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Whether an operation belongs to a job whose condition no longer selects the row: it may have changed since the job has read it.
+    /// Whether an operation belongs to a job whose condition no longer selects the row: it may have changed
+    /// since the job has read it.
     #[inline]
     pub(crate) fn is_skipped_by_job(&self, op: &Operation, row: Option<&Record>) -> Result<bool> {
         let Issuer::Job(job) = op.issuer else { return Ok(false) };
@@ -133,7 +134,8 @@ impl WritePath<'_> {
         Ok(!is_selected && op.output.is_none())
     }
 
-    /// Completes the row of a job: appends its changes together with the position, or stops the batch before it.
+    /// Completes the row of a job: appends its changes together with the position, or stops the batch before
+    /// it.
     pub(crate) fn complete_update(
         &mut self,
         job: JobId,

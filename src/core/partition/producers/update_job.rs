@@ -1,7 +1,8 @@
 //! Update jobs, and the positions that make them update each row exactly once (protocol rule 83).
 //!
-//! A job visits the keys of a partition in scan order, which all replicas share. Its *position* is the last key that it has visited.
-//! That is a row of the hidden table `MapId::JOB_POSITIONS`, and changes in the entry that changes the visited row.
+//! A job visits the keys of a partition in scan order, which all replicas share. Its *position* is the last
+//! key that it has visited. That is a row of the hidden table `MapId::JOB_POSITIONS`, and changes in the
+//! entry that changes the visited row.
 
 use std::sync::Arc;
 
@@ -90,7 +91,8 @@ impl UpdatePlan {
         Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, mode, op })
     }
 
-    /// A measure of the work to update a row: its bytes, times the operations that a SQL update may do on each.
+    /// A measure of the work to update a row: its bytes, times the operations that a SQL update may do on
+    /// each.
     pub fn weight(&self, row: &Record) -> usize {
         const TEXT_BYTES_PER_OPERATION: usize = 32;
         let text = if let Op::Update(update) = &self.op { update.text() } else { "" };

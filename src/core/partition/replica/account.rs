@@ -53,7 +53,8 @@ impl Sum for Backlog {
 }
 
 impl Core {
-    /// Whether this replica would still take the result of a request. If not, the request need not be answered.
+    /// Whether this replica would still take the result of a request. If not, the request need not be
+    /// answered.
     pub fn wants(&self, ticket: Ticket) -> bool {
         matches!(&self.role, Role::Primary(primary) if primary.score_requests.is_valid(ticket))
     }

@@ -1,8 +1,10 @@
-//! The creation of an event, which orders admissions and links a latest row to its event (protocol rules 101 and 104).
+//! The creation of an event, which orders admissions and links a latest row to its event (protocol rules 101
+//! and 104).
 
 use embergrid_base::types::{RowVersion, Seq};
 
-/// The version of restored latest rows: that of the first entry of a log. That is a cut-over, so no written row has it.
+/// The version of restored latest rows: that of the first entry of a log. That is a cut-over, so no written
+/// row has it.
 pub(crate) const RESTORED: RowVersion = RowVersion(1);
 
 /// The value of a row's column `__created`.
@@ -43,8 +45,8 @@ impl Creation {
         }
     }
 
-    /// The creation after the restore of a backup whose versions are at most `last`, and in which the entity's latest row has the
-    /// version `latest`.
+    /// The creation after the restore of a backup whose versions are at most `last`, and in which the
+    /// entity's latest row has the version `latest`.
     pub(crate) fn restored(self, last: Seq, latest: Option<RowVersion>) -> Self {
         let rank = match self {
             Creation::Written(version) => version.0.cast_signed(),

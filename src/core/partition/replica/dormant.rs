@@ -1,4 +1,5 @@
-//! The state of a partition outside of any configuration: read from disk, or left by a replica that was removed.
+//! The state of a partition outside of any configuration: read from disk, or left by a replica that was
+//! removed.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -17,7 +18,8 @@ use crate::{
     store::Writer,
 };
 
-/// Rows, sessions and log of a partition, as of some position. A [`Core`](crate::partition::Core) may begin with it.
+/// Rows, sessions and log of a partition, as of some position. A [`Core`](crate::partition::Core) may begin
+/// with it.
 pub struct Dormant {
     pub(crate) state: ReplicaState,
 }
@@ -28,7 +30,8 @@ impl Dormant {
         Dormant { state: ReplicaState::new(start, Writer::new(JoinId::NOBODY, Epoch(0), seed), limits) }
     }
 
-    /// Takes the parts of a snapshot as a learner does. None if one is missing, or the rows do not have the checksum.
+    /// Takes the parts of a snapshot as a learner does. None if one is missing, or the rows do not have the
+    /// checksum.
     pub fn load(mut parts: impl Iterator<Item = Part>, limits: &Limits, seed: u64) -> Option<Self> {
         let Dormant { mut state } = Dormant::empty(Position::default(), limits, seed);
         let mut receiver = Receiver::begin(Epoch(0), 0, parts.next()?, &mut state, limits)?;
@@ -41,8 +44,8 @@ impl Dormant {
         Some(Dormant { state })
     }
 
-    /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
-    /// committed others instead. False if the entry does not follow.
+    /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may
+    /// have committed others instead. False if the entry does not follow.
     pub fn recover(&mut self, entry: Entry, committed: Seq) -> bool {
         let state = &mut self.state;
         let seq = entry.position.seq;

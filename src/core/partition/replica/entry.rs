@@ -54,7 +54,8 @@ pub struct Answered {
 pub struct EvictedSession {
     /// The session.
     pub id: SessionId,
-    /// Its answers below this number are dropped, and requests below it are refused: they may have been executed.
+    /// Its answers below this number are dropped, and requests below it are refused: they may have been
+    /// executed.
     pub below: u64,
 }
 
@@ -192,7 +193,8 @@ impl Entry {
         self.changes.first().and_then(Change::row).map_or((None, None), |(_, old, new)| (old, new))
     }
 
-    /// About how many bytes it adds to rows, window states and the answers of idempotency keys. What it frees is not subtracted.
+    /// About how many bytes it adds to rows, window states and the answers of idempotency keys. What it frees
+    /// is not subtracted.
     pub fn added_bytes(&self) -> usize {
         let size = |row: Option<&Record>| row.map_or(0, Record::size);
         let added = |change: &Change| match change {

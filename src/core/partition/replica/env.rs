@@ -32,7 +32,8 @@ pub(crate) struct ReplicaEnv {
     pub(crate) publishes: bool,
     /// The latest catalog that the node has. It takes effect through an entry of the log.
     pub(crate) latest: Arc<View>,
-    /// The end of the longest lease that this replica has granted, in whatever epoch: it must not serve before.
+    /// The end of the longest lease that this replica has granted, in whatever epoch: it must not serve
+    /// before.
     pub(crate) granted_until_us: u64,
     /// The end of the lease that the control leader has granted, which a sole replica serves by.
     pub(crate) control_lease_us: u64,

@@ -20,7 +20,8 @@ pub enum DiskWrite {
         /// The commit point.
         committed: Seq,
     },
-    /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last entries were committed.
+    /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last
+    /// entries were committed.
     Committed(Seq),
     /// The replica has applied this purge: renew a snapshot that has not.
     Purged(CatalogVersion),
@@ -61,7 +62,8 @@ pub(crate) enum Mode {
     Volatile,
     /// The state is an unfinished copy, of no use by itself. Nothing is logged.
     Partial,
-    /// The state is of no use, and the log gets the primary's older entries. A whole log begins with the generation's first entry.
+    /// The state is of no use, and the log gets the primary's older entries. A whole log begins with the
+    /// generation's first entry.
     Shipping { is_whole: bool },
     /// The state is an unfinished copy. Every entry is logged, after those that were shipped.
     Copying { is_whole: bool },
@@ -77,7 +79,8 @@ pub(crate) enum Mode {
 #[derive(Debug)]
 pub(crate) struct Persistence {
     pub(crate) mode: Mode,
-    /// The join id under which the state was made. It tells its receipts from those of a state that it has replaced.
+    /// The join id under which the state was made. It tells its receipts from those of a state that it has
+    /// replaced.
     owner: JoinId,
     /// The number of truncations. Each voids the receipts for entries.
     truncations: u64,
@@ -180,7 +183,8 @@ impl Persistence {
         }
     }
 
-    /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position before a whole log.
+    /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position
+    /// before a whole log.
     pub(crate) fn begin_shipment(&mut self, start: Option<Position>, after: Seq) {
         self.discard();
         self.truncations += 1;
@@ -218,8 +222,8 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. Recovery begins at the snapshot; only
-    /// subscribers and learners read the entries.
+    /// Replaces the state on disk by a new log of `entries`, and a snapshot after them. Recovery begins at
+    /// the snapshot; only subscribers and learners read the entries.
     pub(crate) fn replace(
         &mut self,
         entries: impl Iterator<Item = Arc<Entry>>,

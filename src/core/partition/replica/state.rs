@@ -18,7 +18,8 @@ use crate::{
     store::Writer,
 };
 
-/// The most of the retained log that goes into a new log on disk. Its long rows are copied at once, and count against no limit.
+/// The most of the retained log that goes into a new log on disk. Its long rows are copied at once, and count
+/// against no limit.
 const MAX_REWRITTEN_BYTES: usize = 16 << 20;
 
 /// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
@@ -55,7 +56,8 @@ impl ReplicaState {
         }
     }
 
-    /// Clears the state before a copy is received: entries after `at` will follow, and the state up to there will be copied.
+    /// Clears the state before a copy is received: entries after `at` will follow, and the state up to there
+    /// will be copied.
     pub(crate) fn reset(
         &mut self,
         at: Position,
@@ -134,7 +136,8 @@ impl ReplicaState {
             }
             Mode::Copying { is_whole } => {
                 self.persistence.mode = Mode::Logging;
-                // A whole log gives the state by itself, as on the primary. A snapshot would take the same space again.
+                // A whole log gives the state by itself, as on the primary. A snapshot would take the same
+                // space again.
                 if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
             }
             Mode::Logging | Mode::Inheriting => self.persistence.sync(),
@@ -161,7 +164,8 @@ impl ReplicaState {
         }
     }
 
-    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish_and_trim`] completes that.
+    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish_and_trim`] completes
+    /// that.
     ///
     /// The entry loses the row that its first put replaces, so that the store can overwrite that in place.
     /// `admitted` is the fold that the primary has computed for its event.
@@ -194,7 +198,8 @@ impl ReplicaState {
         Some(())
     }
 
-    /// The uncommitted entries, each with the row that it will replace. They end before one that is malformed.
+    /// The uncommitted entries, each with the row that it will replace. They end before one that is
+    /// malformed.
     pub(crate) fn uncommitted(&self) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.tail.iter().cloned().collect();
         let mut written = BTreeMap::new();

@@ -12,7 +12,8 @@ use crate::{partition::Entry, store::prefetch_range};
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
-    /// At a backup, the entries after those, as a link has brought them. Only [`Tail::is_empty`] and [`Tail::end`] count them.
+    /// At a backup, the entries after those, as a link has brought them. Only [`Tail::is_empty`] and
+    /// [`Tail::end`] count them.
     pub(crate) packed: VecDeque<PackedEntry>,
 }
 
@@ -74,7 +75,8 @@ impl Tail {
     }
 }
 
-/// Appends to a queue that is mostly empty. That starts again at its first slot, the one most likely to be in the cache.
+/// Appends to a queue that is mostly empty. That starts again at its first slot, the one most likely to be in
+/// the cache.
 #[inline]
 pub(crate) fn push_back<T>(queue: &mut VecDeque<T>, item: T) {
     if queue.is_empty() {

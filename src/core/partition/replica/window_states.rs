@@ -1,7 +1,7 @@
 //! The replicated state of rolling features: the window state of each entity (protocol rules 34 and 35).
 //!
-//! Window states are records in a table beside their map's ([`MapId::window_states`]), so they are copied, compared and counted as
-//! rows are. The version of such a record is the seq of the last entry in it.
+//! Window states are records in a table beside their map's ([`MapId::window_states`]), so they are copied,
+//! compared and counted as rows are. The version of such a record is the seq of the last entry in it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +23,8 @@ use crate::{
 pub struct Definition {
     /// The series.
     pub layout: Arc<Layout>,
-    /// So many series have all events. The others were added later and await their backfill: their features are null.
+    /// So many series have all events. The others were added later and await their backfill: their features
+    /// are null.
     pub ready: usize,
 }
 
@@ -119,7 +120,8 @@ pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
 }
 
-/// The seq of a row's first write. For a row from before the map had rolling features, that of its last write.
+/// The seq of a row's first write. For a row from before the map had rolling features, that of its last
+/// write.
 pub(crate) fn created(plan: &Plan, row: &Record) -> i64 {
     let stated = RowRef::trusted(&plan.schema, row.value()).ok().and_then(|row| row.i64(plan.created));
     stated.unwrap_or(row.row_version().0 as i64)

@@ -1,10 +1,10 @@
 //! Anti-entropy (protocol rule 20): the checksums of the in-sync replicas are compared at the same log
 //! position.
 //!
-//! At a fixed interval the primary asks every in-sync replica for the checksum of its rows as of the last committed
-//! entry. A replica that has applied more does not answer: the next round will do. When all have answered, the replicas
-//! that differ are expelled and filled again, if most agree with the primary. Otherwise nobody can say which rows are
-//! right: an alarm is raised, and nothing is changed.
+//! At a fixed interval the primary asks every in-sync replica for the checksum of its rows as of the last
+//! committed entry. A replica that has applied more does not answer: the next round will do. When all have
+//! answered, the replicas that differ are expelled and filled again, if most agree with the primary.
+//! Otherwise nobody can say which rows are right: an alarm is raised, and nothing is changed.
 
 use embergrid_base::types::{JoinId, Position};
 use smallvec::SmallVec;

@@ -173,7 +173,8 @@ impl Core {
         }
     }
 
-    /// An acknowledged entry is malformed. The replica acknowledges nothing more, and so is removed and copied again (rule 3).
+    /// An acknowledged entry is malformed. The replica acknowledges nothing more, and so is removed and
+    /// copied again (rule 3).
     #[cold]
     fn stop_following(&mut self) {
         self.state.tail.packed.clear();

@@ -98,7 +98,8 @@ impl Follower {
         self.is_ack_due = true;
     }
 
-    /// Appends one entry. An uncommitted entry of an earlier epoch at the same seq is truncated, with all after it.
+    /// Appends one entry. An uncommitted entry of an earlier epoch at the same seq is truncated, with all
+    /// after it.
     fn append_one(&self, entry: Entry, committed: Seq, state: &mut ReplicaState) {
         let Position { seq, .. } = entry.position;
         if seq <= state.committed().seq {
@@ -255,7 +256,8 @@ impl Learner {
         self.receiver.as_ref().is_some_and(is_complete)
     }
 
-    /// Takes the first part of a fill. A learner with a disk says first what it has, and the primary begins again.
+    /// Takes the first part of a fill. A learner with a disk says first what it has, and the primary begins
+    /// again.
     fn begin(
         &mut self,
         fill: Epoch,

@@ -15,7 +15,8 @@ pub struct Frame {
     pub partition: PartitionId,
     /// The sender's generation.
     pub generation: Generation,
-    /// The sender's epoch. The receiver drops frames of any other epoch than its own; the sender repeats them.
+    /// The sender's epoch. The receiver drops frames of any other epoch than its own; the sender repeats
+    /// them.
     pub epoch: Epoch,
     /// The sender.
     pub from: JoinId,

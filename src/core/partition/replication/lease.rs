@@ -21,7 +21,8 @@ impl ReplicaEnv {
     }
 }
 
-/// The primary's lease: the earliest end of those that the other replicas, or the control leader, have granted.
+/// The primary's lease: the earliest end of those that the other replicas, or the control leader, have
+/// granted.
 pub(crate) struct Lease<'a> {
     pub(crate) env: &'a ReplicaEnv,
     pub(crate) phase: &'a Phase,
@@ -43,8 +44,8 @@ impl Lease<'_> {
             Phase::TakingOver { .. } | Phase::HandingOver(HandOver::Proposed { .. }) => 0,
         };
 
-        // Nothing could be removed without a lease. The rows that have expired by now are removed while this primary serves, and
-        // nobody reads them meanwhile (rule 108).
+        // Nothing could be removed without a lease. The rows that have expired by now are removed while this
+        // primary serves, and nobody reads them meanwhile (rule 108).
         if !self.store.leased(self.env.now.mono_us) {
             self.store.set_serving_since(self.time);
         }

@@ -166,8 +166,8 @@ impl Membership<'_> {
         self.log.advance(effects);
     }
 
-    /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node has no
-    /// capacity for the rest of its copy.
+    /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node
+    /// has no capacity for the rest of its copy.
     fn report(&mut self, index: usize, effects: &mut Vec<Effect>) {
         let env = self.log.env;
         let peer = &mut self.log.peers.all[index];

@@ -14,16 +14,17 @@
 //! - `verification`: comparison of positions after a start from disk.
 //!
 //! Architecture invariants:
-//! - The log of an in-sync replica holds every committed entry, even if the replica knows it only as prepared. Equal
-//!   positions mean equal logs up to there.
+//! - The log of an in-sync replica holds every committed entry, even if the replica knows it only as
+//!   prepared. Equal positions mean equal logs up to there.
 //! - An acknowledgement says "my log equals yours up to here", and no more. Entries that the primary of this
 //!   epoch has not confirmed are neither acknowledged nor applied, though a replica that is promoted brings
 //!   them along.
-//! - A replica drops an entry only if the primary of a later epoch has another one at the same seq. Committed entries
-//!   are never dropped.
+//! - A replica drops an entry only if the primary of a later epoch has another one at the same seq. Committed
+//!   entries are never dropped.
 //! - A new primary serves only when no lease of the previous one is left. Either it has waited for as long as
 //!   it had granted one, or the previous primary had released its lease before it proposed the hand-over.
-//! - What a replica has learned from frames of one epoch is void in the next, unless the same primary goes on.
+//! - What a replica has learned from frames of one epoch is void in the next, unless the same primary goes
+//!   on.
 
 mod anti_entropy;
 mod attached;

@@ -55,10 +55,11 @@ enum Carrier {
     Link,
     /// Frames, of which the replica has acknowledged none since it was detached.
     Probe,
-    /// Frames. `detached_at` is the last entry that the replica acknowledged by link: until that commits, it would hold a commit
-    /// mark back.
+    /// Frames. `detached_at` is the last entry that the replica acknowledged by link: until that commits, it
+    /// would hold a commit mark back.
     Frames { detached_at: Seq },
-    /// Frames, of which no new ones are sent, so that a link can take over. Its `Attach` might overtake those in flight.
+    /// Frames, of which no new ones are sent, so that a link can take over. Its `Attach` might overtake those
+    /// in flight.
     Draining,
 }
 
@@ -125,7 +126,8 @@ impl Peer {
         matches!(self.state, PeerState::InSync)
     }
 
-    /// Whether it had the entry at `seq` when this epoch began. Later reports of a gap may be overtaken by acknowledgements.
+    /// Whether it had the entry at `seq` when this epoch began. Later reports of a gap may be overtaken by
+    /// acknowledgements.
     pub(crate) fn should_have(&self, seq: Seq) -> bool {
         (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
     }
@@ -138,7 +140,8 @@ impl Peer {
             && !self.is_probe_due
     }
 
-    /// Attaches the replica, and returns true, if no frame is in flight. Otherwise the frames are drained first.
+    /// Attaches the replica, and returns true, if no frame is in flight. Otherwise the frames are drained
+    /// first.
     pub(crate) fn attach(&mut self) -> bool {
         self.carrier = if self.acked < self.sent { Carrier::Draining } else { Carrier::Link };
         self.is_attached()
@@ -158,8 +161,8 @@ impl Peer {
         self.carrier == Carrier::Link
     }
 
-    /// Frames take over from the link. The first asks how far the replica is. Its wait behind the entries of other partitions
-    /// counts for at most half of its failure timeout.
+    /// Frames take over from the link. The first asks how far the replica is. Its wait behind the entries of
+    /// other partitions counts for at most half of its failure timeout.
     pub(crate) fn detach(&mut self, now_us: u64, timing: &Timing) {
         (self.carrier, self.is_probe_due) = (Carrier::Probe, true);
         let earliest_us = now_us.saturating_sub(self.timeout_us(timing) / 2);

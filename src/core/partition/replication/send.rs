@@ -1,4 +1,5 @@
-//! Log replication, the primary's side: sends entries, chunks of copies and heartbeats, and takes the answers.
+//! Log replication, the primary's side: sends entries, chunks of copies and heartbeats, and takes the
+//! answers.
 
 use std::sync::Arc;
 
@@ -100,7 +101,8 @@ impl Replication<'_> {
             Body::Behind { .. } if peer.follows() => {
                 peer.note_gap();
                 if peer.lease_until_us <= now_us {
-                    // It has just entered this epoch, and dropped earlier heartbeats as those of a foreign one.
+                    // It has just entered this epoch, and dropped earlier heartbeats as those of a foreign
+                    // one.
                     self.log.peers.heartbeat_at_us = now_us;
                 }
             }

@@ -1,8 +1,9 @@
-//! Verification of a restarted replica (protocol rule 46). Checksums find damage, but a disk may be well-formed and behind: only
-//! the other copies can tell.
+//! Verification of a restarted replica (protocol rule 46). Checksums find damage, but a disk may be
+//! well-formed and behind: only the other copies can tell.
 //!
-//! An unverified primary neither commits nor sends entries. It asks every node that may have the newest copy whether it has more,
-//! and yields its role to one that does. An unverified backup is verified by the first entries that its log continues with.
+//! An unverified primary neither commits nor sends entries. It asks every node that may have the newest copy
+//! whether it has more, and yields its role to one that does. An unverified backup is verified by the first
+//! entries that its log continues with.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +34,8 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they are
-    /// committed: the primary may have committed others instead.
+    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they
+    /// are committed: the primary may have committed others instead.
     pub(crate) fn of(copy: &ReplicaState, end: Position) -> Self {
         let extends = copy.end() > end && copy.position_at(end.seq) == Some(end);
         if extends || copy.committed() > end { Standing::Ahead } else { Standing::NotAhead }
@@ -48,8 +49,8 @@ pub(crate) struct Survey {
     answered: BTreeSet<NodeId>,
     /// The nodes that are ahead. The primary yields to one of them, and must not serve in this epoch.
     ahead: BTreeSet<NodeId>,
-    /// Whether it has proposed to go on without the silent nodes. Then it must not serve in this epoch either: a learner would
-    /// get entries beyond the end that the proposal names, and seem to have diverged.
+    /// Whether it has proposed to go on without the silent nodes. Then it must not serve in this epoch
+    /// either: a learner would get entries beyond the end that the proposal names, and seem to have diverged.
     is_waiving: bool,
     /// Whether a copy has committed entries that this primary lacks.
     is_stale: bool,
@@ -85,7 +86,8 @@ impl Survey {
         standing: Standing,
         state: &mut ReplicaState,
     ) {
-        // The uncommitted entries of an old disk may be of a later epoch than those that were committed instead.
+        // The uncommitted entries of an old disk may be of a later epoch than those that were committed
+        // instead.
         let own = state.committed();
         let is_missed = |at: Position| {
             at > own
@@ -104,8 +106,8 @@ impl Survey {
         }
     }
 
-    /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
-    /// this replica has granted, so it is proposed only after they end.
+    /// Verifies the state once all have answered; until then sends what is due. The successor does not know
+    /// of the leases that this replica has granted, so it is proposed only after they end.
     pub(crate) fn advance(&mut self, env: &ReplicaEnv, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
         let now_us = env.now.mono_us;
         let end = state.end();
@@ -138,8 +140,9 @@ impl Survey {
         self.is_waiving || !self.ahead.is_empty()
     }
 
-    /// The node to yield to. Of the former holders it is the last to have left, for which the others wait: the uncommitted entries
-    /// of an earlier one may have been replaced, which a comparison of the logs cannot tell.
+    /// The node to yield to. Of the former holders it is the last to have left, for which the others wait:
+    /// the uncommitted entries of an earlier one may have been replaced, which a comparison of the logs
+    /// cannot tell.
     fn successor(&self, env: &ReplicaEnv, silent: &BTreeSet<Replica>) -> Option<NodeId> {
         let held = &env.configuration;
         let holders = || held.in_sync.iter().chain(&held.eligible).map(|replica| replica.node);
@@ -152,7 +155,8 @@ impl Survey {
             .or_else(|| newest_first.find(|node| is_ahead(node) || is_awaited(node)).filter(is_ahead))
     }
 
-    /// The copies that may be the newest and have not answered. A former holder without a replica has no join id.
+    /// The copies that may be the newest and have not answered. A former holder without a replica has no join
+    /// id.
     fn silent(&self, env: &ReplicaEnv) -> BTreeSet<Replica> {
         let held = &env.configuration;
         let is_awaited = !Mutant::VerifiesWithoutSilent.is_on();

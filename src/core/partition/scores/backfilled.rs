@@ -22,10 +22,12 @@ pub(crate) enum ReplayMode {
     Recompute,
 }
 
-/// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
+/// The record with features that a backfill has computed. Computed columns follow them, and their errors go
+/// to `incidents`.
 ///
-/// Decisions and the scores behind them stay, and are stale if their inputs change. Other scores whose inputs are filled are void,
-/// and owed again, as are the later scores that depend on them. A recompute leaves them to `job score`.
+/// Decisions and the scores behind them stay, and are stale if their inputs change. Other scores whose inputs
+/// are filled are void, and owed again, as are the later scores that depend on them. A recompute leaves them
+/// to `job score`.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,

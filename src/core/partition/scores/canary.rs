@@ -1,4 +1,5 @@
-//! Canaries: a write is scored and decided wholly under the stable view of its map, or under the candidate's (protocol rule 80).
+//! Canaries: a write is scored and decided wholly under the stable view of its map, or under the candidate's
+//! (protocol rule 80).
 
 use std::sync::Arc;
 
@@ -77,7 +78,8 @@ pub(crate) struct Assignment {
 }
 
 impl Assignment {
-    /// The revision that has served a write under the view `serving`; none if the write keeps what the binding has stored.
+    /// The revision that has served a write under the view `serving`; none if the write keeps what the
+    /// binding has stored.
     pub(crate) fn outcome(
         &self,
         serving: &MapView,
@@ -108,7 +110,8 @@ impl Assignment {
 }
 
 impl MapView {
-    /// The candidate's view, if the canary assigns this packed row to it. The answer is the same on every replica.
+    /// The candidate's view, if the canary assigns this packed row to it. The answer is the same on every
+    /// replica.
     pub(crate) fn canary_for(&self, key: &Key, row: &[u8], replica: JoinId) -> Option<&Arc<MapView>> {
         let candidate = self.candidate.as_ref()?;
         let mut split = candidate.split?;
@@ -118,8 +121,8 @@ impl MapView {
         split.includes(key, RowRef::trusted(self.map.schema()?, row).ok()?).then_some(&candidate.view)
     }
 
-    /// Whether this lineage has the refusal of the stable revision. Such a row is exempt from the canary: the candidate's view would
-    /// take the refusal for that of a former definition, and drop it.
+    /// Whether this lineage has the refusal of the stable revision. Such a row is exempt from the canary: the
+    /// candidate's view would take the refusal for that of a former definition, and drop it.
     pub(crate) fn has_stable_refusal<'a>(&self, lineage: impl IntoIterator<Item = Lineage<'a>>) -> bool {
         let stable = self.candidate.as_ref().and_then(|candidate| self.binding_named(&candidate.name));
         stable.is_some_and(|stable| {
@@ -133,8 +136,8 @@ impl MapView {
         (candidate.name == binding.name && candidate.revision == binding.revision).then_some(&candidate.view)
     }
 
-    /// Whether the result of a request is a failure of the candidate: its own, or the refusal or NaN of a later binding that has got its
-    /// scores.
+    /// Whether the result of a request is a failure of the candidate: its own, or the refusal or NaN of a
+    /// later binding that has got its scores.
     pub(crate) fn is_candidate_failure(
         &self,
         scores: &ScoreSet,

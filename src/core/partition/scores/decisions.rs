@@ -84,8 +84,8 @@ impl MapView {
             || self.decisions_on(binding, record).next().is_some()
     }
 
-    /// The deciders whose decisions of a row rest on its scores of this binding. The lineage says so, unless the score was late or
-    /// the binding was made again: then the present rules tell.
+    /// The deciders whose decisions of a row rest on its scores of this binding. The lineage says so, unless
+    /// the score was late or the binding was made again: then the present rules tell.
     pub(crate) fn decisions_on<'a>(
         &'a self,
         binding: &'a Compiled,

@@ -24,8 +24,8 @@ impl MapView {
         Ok(eraser.owns_row(&Key::from_packed(record.key())?, row))
     }
 
-    /// The row without its copies of erased values, and without what was computed from them or quotes them; none if it has none.
-    /// Its scores and decisions stay.
+    /// The row without its copies of erased values, and without what was computed from them or quotes them;
+    /// none if it has none. Its scores and decisions stay.
     pub(crate) fn without_copies(&self, eraser: &Eraser, record: &Record) -> Result<Option<Record>> {
         let Some(schema) = self.map.schema() else { return Ok(None) };
         let before = read_scanned(schema, record)?;
@@ -39,7 +39,8 @@ impl MapView {
         self.without_quotes(before, &erased).map(Some)
     }
 
-    /// A recomputed row. If it has lost an origin, it also loses the traces of that value, which no erasure would find any more.
+    /// A recomputed row. If it has lost an origin, it also loses the traces of that value, which no erasure
+    /// would find any more.
     pub(crate) fn without_untraceable(&self, before: RowRef<'_>, record: Record) -> Result<Record> {
         let after = RowRef::trusted(before.schema(), record.value())?;
         let mut origins = self.plans().flat_map(|(_, plan)| plan.origin_columns());
@@ -47,8 +48,8 @@ impl MapView {
         if has_lost { self.without_quotes(before, &record) } else { Ok(record) }
     }
 
-    /// Strips stored reasons, refusals and retired computed columns, whose inputs are unknown. Scores whose inputs differ from those
-    /// `before` become stale, which also strips the reasons that are being computed.
+    /// Strips stored reasons, refusals and retired computed columns, whose inputs are unknown. Scores whose
+    /// inputs differ from those `before` become stale, which also strips the reasons that are being computed.
     fn without_quotes(&self, before: RowRef<'_>, record: &Record) -> Result<Record> {
         let row = RowRef::trusted(before.schema(), record.value())?;
         let mut editor = Editor::new(row.schema(), record.value())?;
@@ -80,8 +81,8 @@ impl MapView {
     }
 }
 
-/// The part of a row that the reply to a put shows: scores, decisions and the status of its context, without quoted values.
-/// The result is no stored row, and so has no version.
+/// The part of a row that the reply to a put shows: scores, decisions and the status of its context, without
+/// quoted values. The result is no stored row, and so has no version.
 pub(crate) fn only_scores(schema: &Schema, record: &Record) -> Result<Record> {
     let row = RowRef::trusted(schema, record.value())?;
     let mut editor = Editor::blank(schema);

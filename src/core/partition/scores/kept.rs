@@ -1,4 +1,5 @@
-//! A score stays for as long as the values that it was computed from (protocol rule 57), or the decision that rests on it (rule 78).
+//! A score stays for as long as the values that it was computed from (protocol rule 57), or the decision that
+//! rests on it (rule 78).
 
 use std::sync::Arc;
 
@@ -81,8 +82,9 @@ impl KeptScores {
         kept
     }
 
-    /// The decisions that a write to a state map does not make again, the scores behind them, and the other scores whose inputs are the same.
-    /// `stable` is the stable view of the map, and `computed` has the scores that the write has got so far.
+    /// The decisions that a write to a state map does not make again, the scores behind them, and the other
+    /// scores whose inputs are the same. `stable` is the stable view of the map, and `computed` has the
+    /// scores that the write has got so far.
     pub(crate) fn find(write: &Overwrite<'_>, stable: &MapView, computed: &ScoreSet) -> Self {
         let mut kept = KeptScores::default();
         let map = write.map;
@@ -119,11 +121,13 @@ impl KeptScores {
         kept
     }
 
-    /// Keeps scores and reasons. Returns the bindings whose kept scores a later one needs, and cannot read (rule 102).
+    /// Keeps scores and reasons. Returns the bindings whose kept scores a later one needs, and cannot read
+    /// (rule 102).
     fn keep_scores(&mut self, keeping: &Keeping<'_, '_>) -> SmallVec<[BindingId; 2]> {
         let Keeping { write, computed, redecided, .. } = *keeping;
         let mut wanted = SmallVec::new();
-        // The columns of the earlier bindings that score again. To a later one they differ, whatever their values will be.
+        // The columns of the earlier bindings that score again. To a later one they differ, whatever their
+        // values will be.
         let mut replaced = SmallVec::<[usize; 4]>::new();
         for binding in &write.map.bindings {
             let differs = |at: usize| match write.before.schema().columns()[at].is_score {
@@ -155,8 +159,9 @@ impl KeptScores {
         wanted
     }
 
-    /// Keeps a later binding from scoring if a kept input is absent or an outdated vector, and returns the binding of that input.
-    /// The score that the row has stays as a stale one, as it does if a kept input is stale.
+    /// Keeps a later binding from scoring if a kept input is absent or an outdated vector, and returns the
+    /// binding of that input. The score that the row has stays as a stale one, as it does if a kept input is
+    /// stale.
     fn keep_unscorable(&mut self, keeping: &Keeping<'_, '_>, binding: &Compiled) -> Option<BindingId> {
         let Keeping { write, stable, .. } = *keeping;
         let kept_inputs = || {
@@ -184,7 +189,8 @@ impl KeptScores {
             .any(|decider| self.decided.contains(&decider.binding) && write.was_decided(decider))
     }
 
-    /// Keeps the scores, decisions and reasons that no binding owns any more. Their inputs are unknown, so any change makes them stale.
+    /// Keeps the scores, decisions and reasons that no binding owns any more. Their inputs are unknown, so
+    /// any change makes them stale.
     fn keep_retired(&mut self, write: &Overwrite<'_>) {
         for column in retired_scores(write) {
             self.columns.push(column);
@@ -195,7 +201,8 @@ impl KeptScores {
         self.lineage.extend(orphans.map(|from| from.binding));
     }
 
-    /// Marks the kept decisions whose inputs or scores change: by a job, or for the new decision of another binding.
+    /// Marks the kept decisions whose inputs or scores change: by a job, or for the new decision of another
+    /// binding.
     fn mark_stale_decisions(&mut self, write: &Overwrite<'_>) {
         let is_changed =
             |at| !write.before.lacks(at) && (write.differs(at) || (!write.may_decide && write.changes(at)));
@@ -233,8 +240,8 @@ impl KeptScores {
         self.bindings.push(binding.id);
     }
 
-    /// Keeps scores whose inputs are the same. A refusal is kept like a score, and so are the nulls of a row that is older than the
-    /// binding. But the client of a put expects the scores that the row lacks.
+    /// Keeps scores whose inputs are the same. A refusal is kept like a score, and so are the nulls of a row
+    /// that is older than the binding. But the client of a put expects the scores that the row lacks.
     fn keep_valid_scores(
         &mut self,
         write: &Overwrite<'_>,
@@ -260,7 +267,8 @@ impl KeptScores {
         }
     }
 
-    /// Keeps the reasons of a binding with its scores, or with its decision while their inputs are the same (rule 79).
+    /// Keeps the reasons of a binding with its scores, or with its decision while their inputs are the same
+    /// (rule 79).
     fn keep_reasons(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
         let Some(column) =
             binding.reasons.as_ref().map(|plan| plan.column).filter(|at| !write.before.is_null(*at))
@@ -275,7 +283,8 @@ impl KeptScores {
         }
     }
 
-    /// Adds the kept values of the old row. Stale reasons lose the inputs that they quote, which may have been erased.
+    /// Adds the kept values of the old row. Stale reasons lose the inputs that they quote, which may have
+    /// been erased.
     pub(crate) fn fill_row(&self, map: &MapView, row: &mut Draft, old: Option<&Record>) -> Result<()> {
         let Some((old, schema)) = old.filter(|_| !self.columns.is_empty()).zip(map.map.schema()) else {
             return Ok(());
@@ -324,13 +333,15 @@ fn retired_scores(write: &Overwrite<'_>) -> impl Iterator<Item = usize> {
         .filter(move |at| before.schema().columns()[*at].is_score && !before.is_null(*at) && !is_owned(*at))
 }
 
-/// Whether the old row has a decision of rules that are gone, and the write is a label, a repeat or that of a job.
+/// Whether the old row has a decision of rules that are gone, and the write is a label, a repeat or that of a
+/// job.
 fn keeps_retired_decision(write: &Overwrite<'_>) -> bool {
     write.map.retired_outcomes().iter().any(|at| !write.before.is_null(*at))
         && (!write.may_decide || write.changed_columns().next().is_none())
 }
 
-/// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition says nothing.
+/// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition
+/// says nothing.
 fn settles(binding: &Compiled, from: Lineage<'_>) -> bool {
     from.binding == binding.id || (binding.has_had(from.binding) && !from.is_refused())
 }
@@ -345,8 +356,8 @@ pub(crate) fn is_blank(binding: &Compiled, record: &Record, row: RowRef<'_>) -> 
     !record.unscored() && binding.outputs.iter().all(|output| row.is_null(output.column))
 }
 
-/// Whether a put is scored in spite of this lineage: that of a definition without one of the present outputs, or a refusal
-/// where the put itself can be refused.
+/// Whether a put is scored in spite of this lineage: that of a definition without one of the present outputs,
+/// or a refusal where the put itself can be refused.
 fn is_lacking(binding: &Compiled, from: Lineage<'_>) -> bool {
     if from.is_refused() {
         return binding.mode == Mode::Sync;

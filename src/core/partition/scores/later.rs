@@ -18,8 +18,8 @@ use crate::{
 type Bindings<'a> = SmallVec<[&'a Arc<Compiled>; 2]>;
 
 impl MapView {
-    /// The transitive closure of the bindings that read some columns, now or for the scores that a row has. It is a fixed point,
-    /// because former definitions need not follow the present order.
+    /// The transitive closure of the bindings that read some columns, now or for the scores that a row has.
+    /// It is a fixed point, because former definitions need not follow the present order.
     pub(crate) fn dependents(&self, record: &Record, is_among: impl Fn(usize) -> bool) -> Bindings<'_> {
         let mut found = Bindings::new();
         loop {
@@ -33,8 +33,9 @@ impl MapView {
         }
     }
 
-    /// Whether a column of a row has a vector that neither the stable revision nor a canary would give: another model version has
-    /// computed it. A later model cannot tell such a vector from one of its own space.
+    /// Whether a column of a row has a vector that neither the stable revision nor a canary would give:
+    /// another model version has computed it. A later model cannot tell such a vector from one of its own
+    /// space.
     pub(crate) fn has_outdated_vector(&self, record: &Record, column: usize) -> bool {
         let mut outputs =
             self.bindings.iter().flat_map(|it| it.outputs.iter().map(move |output| (it, output)));
@@ -50,7 +51,8 @@ impl MapView {
         !serving.any(|binding| (&*binding.model.name, binding.model.version) == origin)
     }
 
-    /// Refuses to compute a later score from an [outdated](Self::has_outdated_vector) vector among the `stored` columns.
+    /// Refuses to compute a later score from an [outdated](Self::has_outdated_vector) vector among the
+    /// `stored` columns.
     pub(crate) fn check_vectors(
         &self,
         record: &Record,
@@ -76,8 +78,8 @@ impl MapView {
         }
     }
 
-    /// The row without the scores that depend on those in the replaced columns. They are owed again. Those behind a decision stay and
-    /// become stale, unless `includes_decided`.
+    /// The row without the scores that depend on those in the replaced columns. They are owed again. Those
+    /// behind a decision stay and become stale, unless `includes_decided`.
     ///
     /// # Errors
     /// `invalid` if the row is too long under the present schema.

@@ -1,4 +1,5 @@
-//! The rules for the scores, decisions, reasons and lineage of a row. Writes, late scores and jobs share them.
+//! The rules for the scores, decisions, reasons and lineage of a row. Writes, late scores and jobs share
+//! them.
 
 pub(super) mod backfilled;
 pub(super) mod canary;

@@ -1,4 +1,5 @@
-//! The difference between a written row and the one that it replaces: which inputs of scores and decisions change.
+//! The difference between a written row and the one that it replaces: which inputs of scores and decisions
+//! change.
 
 use std::{cell::OnceCell, ops::RangeInclusive};
 
@@ -21,7 +22,8 @@ pub(crate) struct Overwrite<'a> {
     pub(crate) old: &'a Record,
     pub(crate) before: RowRef<'a>,
     pub(crate) after: RowRef<'a>,
-    /// Whether the writer has sent a whole row, and so expects the scores and decisions that the old one lacks.
+    /// Whether the writer has sent a whole row, and so expects the scores and decisions that the old one
+    /// lacks.
     pub(crate) is_put: bool,
     /// False for history and most update jobs, which keep decisions whatever they change.
     pub(crate) may_decide: bool,
@@ -34,7 +36,8 @@ pub(crate) struct Overwrite<'a> {
 }
 
 impl<'a> Overwrite<'a> {
-    /// Whether a column has another value. The new row has no scores yet, so a score differs if one of its inputs does.
+    /// Whether a column has another value. The new row has no scores yet, so a score differs if one of its
+    /// inputs does.
     #[inline]
     pub(crate) fn differs(&self, column: usize) -> bool {
         if !self.is_score(column) {
@@ -44,8 +47,9 @@ impl<'a> Overwrite<'a> {
         self.differing_scores.get_or_init(|| self.dependent_scores(&differs)).contains(&column)
     }
 
-    /// Whether the writer changes a column, or what the row contributes to a derived one or to a score. Derived values are not
-    /// compared: they also differ if a column is newer than the row, and they are not known before the context is read.
+    /// Whether the writer changes a column, or what the row contributes to a derived one or to a score.
+    /// Derived values are not compared: they also differ if a column is newer than the row, and they are not
+    /// known before the context is read.
     pub(crate) fn changes(&self, column: usize) -> bool {
         if self.is_score(column) {
             self.affected_scores
@@ -74,7 +78,8 @@ impl<'a> Overwrite<'a> {
         self.after.schema().columns()[column].is_score
     }
 
-    /// The score columns that depend on some other columns. The inputs of a retired score are unknown, so any change counts for it.
+    /// The score columns that depend on some other columns. The inputs of a retired score are unknown, so any
+    /// change counts for it.
     fn dependent_scores(&self, is_among: &dyn Fn(usize) -> bool) -> Vec<usize> {
         let retired = self.map.retired.iter().copied();
         let mut scores = Vec::from_iter(
@@ -144,8 +149,8 @@ impl<'a> Overwrite<'a> {
                 || self.decision_reads(decider, |at| self.changes(at)))
     }
 
-    /// Whether the rules read one of some columns, or the models of their binding and of the scores that they read do. It does not
-    /// matter whether these scores have come since.
+    /// Whether the rules read one of some columns, or the models of their binding and of the scores that they
+    /// read do. It does not matter whether these scores have come since.
     pub(crate) fn decision_reads(&self, decider: &Decider, is_among: impl Fn(usize) -> bool) -> bool {
         let mut models = self
             .map
@@ -183,7 +188,8 @@ pub(super) fn score_reads(
         || from.filter(is_older).is_some_and(|from| was_read(binding, Some(from), is_among))
 }
 
-/// Whether one of some columns was read for the score with this lineage. Without one, the present version stands in.
+/// Whether one of some columns was read for the score with this lineage. Without one, the present version
+/// stands in.
 pub(super) fn was_read(
     binding: &Compiled,
     from: Option<Lineage<'_>>,

@@ -1,4 +1,5 @@
-//! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons (protocol rule 79).
+//! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons
+//! (protocol rule 79).
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::{
@@ -13,8 +14,8 @@ use crate::{
 };
 
 impl MapView {
-    /// The lineage of a new score, marked if its binding explains the row. `key` and `row` are packed, and the row has its scores
-    /// and decisions. Reasons that it has already are never replaced.
+    /// The lineage of a new score, marked if its binding explains the row. `key` and `row` are packed, and
+    /// the row has its scores and decisions. Reasons that it has already are never replaced.
     pub(crate) fn mark_reasons<'a>(&self, from: Lineage<'a>, key: &[u8], row: &[u8]) -> Lineage<'a> {
         let views = std::iter::once(self).chain(self.candidate.as_ref().map(|candidate| &*candidate.view));
         let scorer =
@@ -30,8 +31,8 @@ impl MapView {
         Lineage { owed_reasons, ..from }
     }
 
-    /// The record without the mark of a binding, and with its reasons unless they make the row too long. If the inputs have
-    /// changed since the request, the reasons lose the values that they quote.
+    /// The record without the mark of a binding, and with its reasons unless they make the row too long. If
+    /// the inputs have changed since the request, the reasons lose the values that they quote.
     pub(crate) fn with_reasons(&self, record: &Record, binding: BindingId, reasons: Option<&str>) -> Record {
         let value = reasons.and_then(|json| {
             let schema = self.map.schema()?;

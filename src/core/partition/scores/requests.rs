@@ -102,7 +102,8 @@ enum ScoreSlot {
     Refused(String),
 }
 
-/// The scores of one row, by binding. They are requested in *stages*: a binding waits for those whose scores it reads (rule 102).
+/// The scores of one row, by binding. They are requested in *stages*: a binding waits for those whose scores
+/// it reads (rule 102).
 #[derive(Debug, Default)]
 pub(crate) struct ScoreSet {
     slots: SmallVec<[(Arc<Compiled>, ScoreSlot); 1]>,
@@ -119,14 +120,15 @@ impl ScoreSet {
         self.slots.iter().map(|(binding, _)| binding)
     }
 
-    /// The bindings that can be requested now. One whose earlier score has failed never can, and stays [missing](Self::missing).
+    /// The bindings that can be requested now. One whose earlier score has failed never can, and stays
+    /// [missing](Self::missing).
     pub(crate) fn next_stage(&self) -> impl Iterator<Item = &Arc<Compiled>> {
         (0..self.slots.len()).filter(|at| self.is_ready(*at)).map(|at| &self.slots[at].0)
     }
 
-    /// The time that the current stage has, or else the [next](Self::next_stage), in microseconds from the start of the first; none if
-    /// there is no such stage. A stage lasts as long as one of its unanswered bindings is within its own deadline, which follows the
-    /// longest deadline of each earlier stage.
+    /// The time that the current stage has, or else the [next](Self::next_stage), in microseconds from the
+    /// start of the first; none if there is no such stage. A stage lasts as long as one of its unanswered
+    /// bindings is within its own deadline, which follows the longest deadline of each earlier stage.
     pub(crate) fn stage_deadline_us(&self) -> Option<u64> {
         let stages = self.stages();
         let longest_us = |stage| {
@@ -249,7 +251,8 @@ impl ScoreSet {
         })
     }
 
-    /// Puts the scores that have come into a row, and null for those that were refused, with other values by column.
+    /// Puts the scores that have come into a row, and null for those that were refused, with other values by
+    /// column.
     pub(crate) fn fill_row(
         &self,
         map: &MapView,
@@ -268,7 +271,8 @@ impl ScoreSet {
         row.set_all(schema, &values)
     }
 
-    /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. Scores that it cannot hold become refusals.
+    /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. Scores that it cannot hold
+    /// become refusals.
     pub(crate) fn fill_row_or_refuse(
         &mut self,
         map: &MapView,
@@ -282,7 +286,8 @@ impl ScoreSet {
         }
     }
 
-    /// The [lineage](Self::lineage) to store with a complete packed row: marked where the row is owed reasons.
+    /// The [lineage](Self::lineage) to store with a complete packed row: marked where the row is owed
+    /// reasons.
     pub(crate) fn marked_lineage<'a>(
         &'a self,
         map: &MapView,

@@ -67,7 +67,8 @@ impl MapView {
         })
     }
 
-    /// The names of a binding's columns that are null in a row. The others hold scores of a former definition.
+    /// The names of a binding's columns that are null in a row. The others hold scores of a former
+    /// definition.
     pub fn null_columns<'a>(
         &'a self,
         binding: &'a Compiled,

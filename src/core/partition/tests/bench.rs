@@ -59,7 +59,8 @@ pub(crate) fn setup(replicas: u64, limits: Limits) -> Setup {
 }
 
 impl Bench {
-    /// A sole replica with a plain map and a feature map `cards(amount f64, risk f32, other f32)`, not bound yet.
+    /// A sole replica with a plain map and a feature map `cards(amount f64, risk f32, other f32)`, not bound
+    /// yet.
     pub(crate) fn new() -> Self {
         Bench::of(1, Limits::default())
     }

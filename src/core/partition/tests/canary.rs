@@ -8,7 +8,8 @@ use embergrid_api::resource::rollout::RolloutAction;
 use embergrid_base::types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp};
 
 impl Bench {
-    /// Revision 1 runs version 1. The candidate, revision 2, runs it on another feature, and so has an id of its own.
+    /// Revision 1 runs version 1. The candidate, revision 2, runs it on another feature, and so has an id of
+    /// its own.
     fn with_canary(options: &str, percent: f64) -> Self {
         let mut bench = Bench::bound(options);
         let file = format!(

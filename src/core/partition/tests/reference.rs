@@ -1,4 +1,5 @@
-//! The core beside a model of it that knows no slots, tickets or logs: one row at a time, one operation after the other.
+//! The core beside a model of it that knows no slots, tickets or logs: one row at a time, one operation after
+//! the other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Rules 7 and 8 with more than one replica in sync: what is prepared is visible only to the resolution of operations.
+//! Rules 7 and 8 with more than one replica in sync: what is prepared is visible only to the resolution of
+//! operations.
 
 use super::bench::*;
 use crate::partition::{Body, Frame, Limits, PutMode};

@@ -22,7 +22,8 @@ fn at(epoch: u64, seq: u64) -> Position {
     Position { generation: Generation(1), epoch: Epoch(epoch), seq: Seq(seq) }
 }
 
-/// The only in-sync replica, on node 1, after a restart. Nodes 2 and 3 are former holders, and have left in this order.
+/// The only in-sync replica, on node 1, after a restart. Nodes 2 and 3 are former holders, and have left in
+/// this order.
 struct Restarted {
     core: Core,
     now_us: u64,

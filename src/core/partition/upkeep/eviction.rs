@@ -18,7 +18,8 @@ use crate::{
 const MAX_EVICTED: usize = 256;
 /// And bytes, but for its last row: the entry carries the rows to the backups.
 const MAX_EVICTED_BYTES: u64 = 256 << 10;
-/// An entry removes at most one in so many rows of a cache, or a single one: else those that are often read would go too.
+/// An entry removes at most one in so many rows of a cache, or a single one: else those that are often read
+/// would go too.
 const ROWS_PER_EVICTED: usize = 32;
 /// Candidates that are looked at for each row: some are removed already, or in use.
 const TRIES: usize = 4;

@@ -33,8 +33,8 @@ impl Expiration<'_> {
             return;
         }
 
-        // The next shard is scanned only when the queued rows are gone. If all rows are due at once, as after a long outage,
-        // the queue then holds one shard at a time.
+        // The next shard is scanned only when the queued rows are gone. If all rows are due at once, as after
+        // a long outage, the queue then holds one shard at a time.
         let mut rows_left = EXPIRED_PER_TICK;
         let mut budget = ScanBudget::default();
         loop {

@@ -1,10 +1,12 @@
-//! High-water marks of the event times of expired rows, by which jobs know that rows are missing (protocol rules 67 and 91).
+//! High-water marks of the event times of expired rows, by which jobs know that rows are missing (protocol
+//! rules 67 and 91).
 //!
-//! The settings of a map cannot tell: rows have their own TTLs, and a label may come just before its row expires. The map's table of
-//! [marks](MapId::marks) has one for each timestamp column that clients write, since windows over any of them may be added later.
+//! The settings of a map cannot tell: rows have their own TTLs, and a label may come just before its row
+//! expires. The map's table of [marks](MapId::marks) has one for each timestamp column that clients write,
+//! since windows over any of them may be added later.
 //!
-//! When features of the map's own entity are added, the mark of the event time is copied. Their window states lack the events
-//! up to that time, and have all that expire afterwards.
+//! When features of the map's own entity are added, the mark of the event time is copied. Their window states
+//! lack the events up to that time, and have all that expire afterwards.
 
 use embergrid_base::{
     row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS},
@@ -44,7 +46,8 @@ impl WritePath<'_> {
         self.log.append(entry, effects);
     }
 
-    /// The changes that raise the marks to the times of a row, but not beyond the latest time that an event can have now.
+    /// The changes that raise the marks to the times of a row, but not beyond the latest time that an event
+    /// can have now.
     fn raise_expired(&self, map: MapId, row: RowRef<'_>) -> Vec<Change> {
         let schema = row.schema();
         let latest_ms = self.log.partition_time().0.saturating_add(MAX_AHEAD_MS);
@@ -75,7 +78,8 @@ impl WritePath<'_> {
         horizons
     }
 
-    /// The changes that record the present horizon for the series of the map's own entity from `first` on, whose backfill ends.
+    /// The changes that record the present horizon for the series of the map's own entity from `first` on,
+    /// whose backfill ends.
     pub(crate) fn record_seed_horizon(&self, view: &MapView, first: usize) -> Vec<Change> {
         let Some(plan) = &view.rolling else { return Vec::new() };
         let positions = Positions(&self.log);
@@ -88,7 +92,8 @@ impl WritePath<'_> {
         raised.map(|(change, _)| change).collect()
     }
 
-    /// Fails if a timely event could still count a row that has expired here, in the windows of a map or a section.
+    /// Fails if a timely event could still count a row that has expired here, in the windows of a map or a
+    /// section.
     pub(crate) fn check_unexpired(&self, view: &MapView, id: MapId) -> Result<()> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let definition = self.log.head.definitions.get(&id).ok_or_else(behind)?;
@@ -104,12 +109,14 @@ impl WritePath<'_> {
     }
 }
 
-/// The horizon of a map or a section: no row that has expired here had a later event for it. None if no such row has expired.
+/// The horizon of a map or a section: no row that has expired here had a later event for it. None if no such
+/// row has expired.
 pub(crate) fn newest_expired(log: &LogWriter<'_>, view: &MapView, id: MapId) -> Option<Timestamp> {
     read_mark(log, view.map.id, column_id(view.map.schema()?, time_column(view, id)?))
 }
 
-/// Takes those features of the map's own entity out of a read at the time `at` whose backfill lacked rows that they count.
+/// Takes those features of the map's own entity out of a read at the time `at` whose backfill lacked rows
+/// that they count.
 #[inline]
 pub(crate) fn remove_incomplete(
     log: &LogWriter<'_>,
@@ -133,7 +140,8 @@ fn read_mark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
     (expired > 0).then(|| Timestamp(i64::try_from(expired.saturating_mul(1_000)).unwrap_or(i64::MAX)))
 }
 
-/// The id of a column's mark. A column's index changes when others are added before it, but its place in a packed row does not.
+/// The id of a column's mark. A column's index changes when others are added before it, but its place in a
+/// packed row does not.
 fn column_id(schema: &Schema, column: usize) -> u64 {
     FIRST_ID + schema.slot(column).map_or(0, |slot| slot.rank() as u64)
 }

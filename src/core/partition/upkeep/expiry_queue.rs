@@ -1,14 +1,17 @@
 //! The expiry queue: the rows that expire next.
 //!
-//! A queue of all rows would take more memory than small rows themselves, and a new primary would have to visit every row to
-//! build it. So each shard of a map queues only its earliest rows, about a sixteenth of them, and remembers its *horizon*: the
-//! earliest expiry time that it has left out. When partition time reaches the horizon, one scan of the shard queues the next
-//! sixteenth. A row is thus visited about sixteen times in its life, and a shard in which nothing is due is never visited.
+//! A queue of all rows would take more memory than small rows themselves, and a new primary would have to
+//! visit every row to build it. So each shard of a map queues only its earliest rows, about a sixteenth of
+//! them, and remembers its *horizon*: the earliest expiry time that it has left out. When partition time
+//! reaches the horizon, one scan of the shard queues the next sixteenth. A row is thus visited about sixteen
+//! times in its life, and a shard in which nothing is due is never visited.
 //!
-//! Invariant: every committed row that expires before its shard's horizon is in the queue. An empty queue satisfies it with the
-//! store's lower bound of the expiry times as the horizon, and that is how a new primary begins.
+//! Invariant: every committed row that expires before its shard's horizon is in the queue. An empty queue
+//! satisfies it with the store's lower bound of the expiry times as the horizon, and that is how a new
+//! primary begins.
 //!
-//! Deletion is lazy: an item stays when its row is removed or gets another time, and is skipped when it is due.
+//! Deletion is lazy: an item stays when its row is removed or gets another time, and is skipped when it is
+//! due.
 
 use std::{
     cmp::Reverse,
@@ -19,8 +22,8 @@ use embergrid_base::types::{MapId, Timestamp};
 
 use crate::store::{KeyHash, SHARDS, Writer};
 
-/// A shard queues one in so many of its rows, and up to twice as many before it trims its queue. An item takes 16 bytes, so the
-/// queue costs at most two bytes for each row.
+/// A shard queues one in so many of its rows, and up to twice as many before it trims its queue. An item
+/// takes 16 bytes, so the queue costs at most two bytes for each row.
 const ROWS_PER_ITEM: usize = 16;
 /// A small shard queues this many rows, so that it is not scanned for each of them.
 const MIN_ITEMS: usize = 16;
@@ -49,10 +52,11 @@ impl ShardQueue {
         first.into_iter().chain(self.horizon).min()
     }
 
-    /// Replaces the queue by the earliest of these items, and lowers the horizon to the first one that is left out.
+    /// Replaces the queue by the earliest of these items, and lowers the horizon to the first one that is
+    /// left out.
     ///
-    /// All items that are due are kept besides, so the horizon stays in the future. Otherwise the next scan would follow at once,
-    /// and find the same rows again while their `Expire` entries wait for their commit.
+    /// All items that are due are kept besides, so the horizon stays in the future. Otherwise the next scan
+    /// would follow at once, and find the same rows again while their `Expire` entries wait for their commit.
     fn keep_earliest(&mut self, mut items: Vec<Reverse<Due>>, rows_of_map: usize, now: Timestamp) {
         let due = items.iter().filter(|Reverse(item)| item.at <= now).count();
         let kept = due + (rows_of_map / SHARDS / ROWS_PER_ITEM).max(MIN_ITEMS);
@@ -137,7 +141,8 @@ impl ExpiryQueue {
         taken
     }
 
-    /// Scans the shard with the earliest horizon, if that has been reached. Returns the number of rows that it has visited.
+    /// Scans the shard with the earliest horizon, if that has been reached. Returns the number of rows that
+    /// it has visited.
     pub(crate) fn scan_next(&mut self, store: &Writer, now: Timestamp) -> Option<usize> {
         let reached = self.shards.iter_mut().filter(|(_, shard)| shard.horizon.is_some_and(|at| at <= now));
         let (&(map, index), shard) = reached.min_by_key(|(_, shard)| shard.horizon)?;

@@ -15,7 +15,8 @@ use crate::{
     store::Record,
 };
 
-/// The most marks that one input visits. Those of a deleted binding are cleared without a request, and may be millions.
+/// The most marks that one input visits. Those of a deleted binding are cleared without a request, and may be
+/// millions.
 const MAX_STEPS: usize = 16;
 
 /// Works on the reasons queue.

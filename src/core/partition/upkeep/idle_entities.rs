@@ -1,6 +1,7 @@
 //! Drops the window states of idle entities, through entries of the log (protocol rule 33).
 //!
-//! The window states are swept shard by shard. An expiry queue, as rows have, would take a third of their memory again.
+//! The window states are swept shard by shard. An expiry queue, as rows have, would take a third of their
+//! memory again.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -28,10 +29,12 @@ const DROPPED_PER_TICK: usize = 256;
 const DROP_PAUSE_US: u64 = 1_000;
 /// Shards that are swept while a window state is retained, at least.
 const SHARDS_PER_RETENTION: u64 = 32;
-/// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might never reach the last.
+/// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might
+/// never reach the last.
 const MAX_PAUSE_US: u64 = 600_000_000;
 
-/// The sweep of each map with rolling features. Every tick asks when the next is due, so the first is kept inline.
+/// The sweep of each map with rolling features. Every tick asks when the next is due, so the first is kept
+/// inline.
 #[derive(Debug, Default)]
 pub(crate) struct Sweeps(SmallVec<[Sweep; 1]>);
 
@@ -90,7 +93,8 @@ pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     }
 }
 
-/// Whether no event on time can read a window state any more. One from before the lateness was raised is kept so much longer.
+/// Whether no event on time can read a window state any more. One from before the lateness was raised is kept
+/// so much longer.
 fn is_idle(window_state: &Record, definition: &Definition, now: Timestamp) -> bool {
     let shortfall_ms = WindowState(window_state.value()).lateness_shortfall_ms(&definition.layout);
     window_state.expires_at() <= Some(Timestamp(now.0.saturating_sub(shortfall_ms)))

@@ -1,7 +1,8 @@
-//! Idle expiry (`max_idle`): the primary sweeps a map shard by shard, and expires rows through the log (rule 24).
+//! Idle expiry (`max_idle`): the primary sweeps a map shard by shard, and expires rows through the log (rule
+//! 24).
 //!
-//! Idle time is counted in steps of the sweep, which are at least a pause apart on the monotonic clock. So a stall or a
-//! jump of the time of day can only make a row expire later.
+//! Idle time is counted in steps of the sweep, which are at least a pause apart on the monotonic clock. So a
+//! stall or a jump of the time of day can only make a row expire later.
 
 use std::collections::BTreeMap;
 
@@ -36,8 +37,8 @@ struct RowSweep {
 }
 
 impl IdleRows {
-    /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep restarts: ages
-    /// count steps of another length.
+    /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep
+    /// restarts: ages count steps of another length.
     pub(crate) fn cut_over(&mut self, view: &View, env: &ReplicaEnv, store: &Writer) {
         let ended = self.0.extract_if(.., |map, sweep| view.max_idle_ms.get(map) != Some(&sweep.max_idle_ms));
         ended.for_each(|(map, _)| store.reset_ages(map));

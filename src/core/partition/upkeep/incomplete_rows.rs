@@ -1,7 +1,7 @@
 //! A new primary's search for the rows that lack a score or its reasons (protocol rules 23 and 79).
 //!
-//! The store counts such rows, so only the maps that have any are scanned. The primary serves meanwhile, and scans about one
-//! shard in a tick. Rows that are written in the meantime enter the queues as usual.
+//! The store counts such rows, so only the maps that have any are scanned. The primary serves meanwhile, and
+//! scans about one shard in a tick. Rows that are written in the meantime enter the queues as usual.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -57,7 +57,8 @@ impl IncompleteRows {
     }
 }
 
-/// Queues the latest version of a row for what it lacks. A row that is queued already keeps its requests in flight.
+/// Queues the latest version of a row for what it lacks. A row that is queued already keeps its requests in
+/// flight.
 fn enqueue(path: &mut WritePath<'_>, map: MapId, record: &Record) {
     let now_us = path.log.env.now.mono_us;
     let queues = &mut *path.log.maintenance;

@@ -1,8 +1,8 @@
-//! Background work on stored rows: scores and reasons that are missing, rows that expire, entities that are idle, events that
-//! are not delivered.
+//! Background work on stored rows: scores and reasons that are missing, rows that expire, entities that are
+//! idle, events that are not delivered.
 //!
-//! The queues follow from the rows themselves, so they are not replicated: a new primary refills them while it serves
-//! (rules 23 and 24).
+//! The queues follow from the rows themselves, so they are not replicated: a new primary refills them while
+//! it serves (rules 23 and 24).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -28,7 +28,8 @@ use crate::{
     store::{Record, Writer},
 };
 
-/// Limits the rows that a search visits in one tick. A shard is scanned as a whole, so a large one has a tick to itself.
+/// Limits the rows that a search visits in one tick. A shard is scanned as a whole, so a large one has a tick
+/// to itself.
 #[derive(Debug, Default)]
 pub(super) struct ScanBudget {
     visited: usize,
@@ -84,7 +85,8 @@ impl Maintenance {
         queues
     }
 
-    /// Begins to search the committed rows for those that expire, or lack a score or its reasons. Later ticks do the scans.
+    /// Begins to search the committed rows for those that expire, or lack a score or its reasons. Later ticks
+    /// do the scans.
     pub(crate) fn begin_scans(&mut self, store: &Writer) {
         if !Mutant::ForgetsExpiry.is_on() {
             self.expiry = ExpiryQueue::of(store);
@@ -104,7 +106,8 @@ impl Maintenance {
         match (change, unscored) {
             // The row version stays, and with it the requests that are under way.
             (Change::Ttl { .. }, _) => None,
-            // So does the backoff when some of the scores come, but not when a job changes what the others are computed from.
+            // So does the backoff when some of the scores come, but not when a job changes what the others
+            // are computed from.
             (Change::Scored { old, .. }, Some(new)) if gains_late_scores(old, new) => None,
             (Change::Put { .. }, _)
                 if Mutant::ScoresAnotherRow.is_on() && self.rescoring.scores_mut(&row).is_some() =>

@@ -1,8 +1,10 @@
-//! The backlog of rows that are owed reasons. It follows from the marks in the rows, and a new primary rebuilds it.
+//! The backlog of rows that are owed reasons. It follows from the marks in the rows, and a new primary
+//! rebuilds it.
 //!
-//! Each map has one request in flight, oldest score first. So the node's queue stays short and serves the partitions in turn, and
-//! a model that is unavailable holds up no other map. Unlike a score request, this one has no timeout: the thread that answers
-//! it is throttled, so any timeout could discard every result of a slow model.
+//! Each map has one request in flight, oldest score first. So the node's queue stays short and serves the
+//! partitions in turn, and a model that is unavailable holds up no other map. Unlike a score request, this
+//! one has no timeout: the thread that answers it is throttled, so any timeout could discard every result of
+//! a slow model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +107,8 @@ impl ReasonsQueue {
         self.maps.values().filter_map(MapQueue::due_us).min()
     }
 
-    /// The oldest mark of a map whose next request is due. It is in flight until [`end`](Self::end) or [`retry`](Self::retry).
+    /// The oldest mark of a map whose next request is due. It is in flight until [`end`](Self::end) or
+    /// [`retry`](Self::retry).
     pub(crate) fn begin(&mut self, now_us: u64) -> Option<(MapId, Owed)> {
         let is_due = |queue: &MapQueue| queue.due_us().is_some_and(|due_us| due_us <= now_us);
         let (map, queue) = self.maps.iter_mut().find(|(_, queue)| is_due(queue))?;
@@ -114,7 +117,8 @@ impl ReasonsQueue {
         Some((*map, owed))
     }
 
-    /// Ends the request of a map, and returns its mark if the row still has it. The next request is due at `due_us`.
+    /// Ends the request of a map, and returns its mark if the row still has it. The next request is due at
+    /// `due_us`.
     pub(crate) fn end(&mut self, map: MapId, due_us: u64) -> Option<Owed> {
         let ended = std::mem::replace(&mut self.maps.get_mut(&map)?.state, State::Idle { due_us });
         self.remove_if_done(map);

@@ -35,8 +35,8 @@ struct Schedule {
     in_progress: usize,
 }
 
-/// A queue by due time, with a limit on the rows of each map that are being scored at one time. Every request gets a result,
-/// however late, so none is repeated while it is in flight.
+/// A queue by due time, with a limit on the rows of each map that are being scored at one time. Every request
+/// gets a result, however late, so none is repeated while it is in flight.
 #[derive(Debug)]
 pub(crate) struct RescoreQueue {
     items: BTreeMap<RowKey, Item>,
@@ -126,8 +126,9 @@ impl RescoreQueue {
         self.items.get_mut(row)?.scores.as_deref_mut()
     }
 
-    /// Notes that all requests of a row have been answered, and returns the version that they were for. The row stays until
-    /// [`RescoreQueue::remove`]; if some scores failed, they are requested again after a backoff.
+    /// Notes that all requests of a row have been answered, and returns the version that they were for. The
+    /// row stays until [`RescoreQueue::remove`]; if some scores failed, they are requested again after a
+    /// backoff.
     pub(crate) fn answered(&mut self, row: &RowKey, failed: bool, now_us: u64) -> Option<RowVersion> {
         self.update(row, |item| {
             item.scores.take()?;

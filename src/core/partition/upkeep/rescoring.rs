@@ -70,7 +70,8 @@ impl Rescoring<'_> {
         let mut scores = owed_scores(&map, serving, record);
         self.request_stage(row, record, &mut scores, effects);
         if scores.is_complete() {
-            // No model has to run: the binding whose score was missing has been deleted, or its input is outdated.
+            // No model has to run: the binding whose score was missing has been deleted, or its input is
+            // outdated.
             self.add_scores(row, record, scores, effects);
             return None;
         }

@@ -1,4 +1,5 @@
-//! The definitions that a [`MapView`](super::MapView) is compiled from. While they stay the same, later views share it.
+//! The definitions that a [`MapView`](super::MapView) is compiled from. While they stay the same, later views
+//! share it.
 
 use std::sync::Arc;
 

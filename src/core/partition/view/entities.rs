@@ -19,7 +19,8 @@ impl MapView {
         names
     }
 
-    /// The type of the entity `name`, which is a column or the expression of a section, even a retired one. Text if it is neither.
+    /// The type of the entity `name`, which is a column or the expression of a section, even a retired one.
+    /// Text if it is neither.
     pub fn entity_type(&self, name: &str) -> Kind {
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
@@ -27,8 +28,8 @@ impl MapView {
         windows.find_map(Section::key_kind).or_else(of_column).unwrap_or(Kind::Str)
     }
 
-    /// The names of the features of one of its [entities](Self::entities) or, without one, of its rolling features. They are in
-    /// the order of the schema.
+    /// The names of the features of one of its [entities](Self::entities) or, without one, of its rolling
+    /// features. They are in the order of the schema.
     pub fn feature_names(&self, entity: Option<&str>) -> Vec<&str> {
         let columns: Vec<usize> = match entity {
             Some(entity) => self.sections_of(entity).into_iter().flat_map(Section::columns).collect(),

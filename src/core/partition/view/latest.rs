@@ -20,7 +20,8 @@ const TIME: usize = 0;
 pub(crate) struct LatestPlan {
     /// The latest map.
     pub(crate) map: MapId,
-    /// The time from an event to its entity's silence or, in a map without [`SILENT`], to the removal of its row.
+    /// The time from an event to its entity's silence or, in a map without [`SILENT`], to the removal of its
+    /// row.
     pub(crate) first_expiry: Option<Ttl>,
     /// The time from the silence to that removal, in milliseconds.
     pub(crate) kept_silent_ms: Option<u64>,
@@ -81,7 +82,8 @@ impl LatestPlan {
         with_scores(&self.schema, row, &[(self.schema.column(SILENT)?, Scalar::Bool(true))]).ok()
     }
 
-    /// Packs the latest row of an event. A value that the event lacks, or a stale score, is missing there (protocol rule 78).
+    /// Packs the latest row of an event. A value that the event lacks, or a stale score, is missing there
+    /// (protocol rule 78).
     pub(crate) fn project(&self, event: RowRef<'_>, silent: Scalar<'_>) -> Result<Vec<u8>> {
         let mut row = Editor::blank(&self.schema);
         for (at, source) in self.sources.iter().enumerate() {

@@ -24,8 +24,8 @@ impl MapView {
         self.map.enrichment.active().next().is_some()
     }
 
-    /// The columns of lookups that are not static, and those of admission times. A replay cannot fill them, so a row of history may
-    /// bring them.
+    /// The columns of lookups that are not static, and those of admission times. A replay cannot fill them,
+    /// so a row of history may bring them.
     pub fn history_columns(&self) -> Vec<usize> {
         let is_changing =
             |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
@@ -54,7 +54,8 @@ impl MapView {
         self.enricher.iter().flat_map(|enricher| enricher.active()).filter(|section| section.counts_rows())
     }
 
-    /// The entities whose windows a new row reads or counts in: the number of the section, and the column unless it is another expression.
+    /// The entities whose windows a new row reads or counts in: the number of the section, and the column
+    /// unless it is another expression.
     pub fn window_columns(&self) -> Vec<(u8, Option<usize>)> {
         let of = |section: &Section| section.plain_columns().map(|column| (section.number, column));
         let mut columns = Vec::from_iter(self.ordered_sections().flat_map(of));
@@ -62,7 +63,8 @@ impl MapView {
         columns
     }
 
-    /// The window states of those entities for a packed row, with repeats. It leaves out those on which the row's write will fail.
+    /// The window states of those entities for a packed row, with repeats. It leaves out those on which the
+    /// row's write will fail.
     pub fn window_keys(&self, key: &Key, row: &[u8]) -> Vec<WindowKey> {
         let schema = self.ordered_sections().next().and(self.map.schema());
         let Some(row) = schema.and_then(|schema| admissible_row(schema, self.map.key_kind, key, row)) else {
@@ -97,8 +99,9 @@ impl MapView {
         }
     }
 
-    /// The view that describes the reply to a write that was validated against this one. That is the map in `newest` if the write
-    /// has overlapped a cut-over, and its reply has a schema, a score or a decision that this view lacks.
+    /// The view that describes the reply to a write that was validated against this one. That is the map in
+    /// `newest` if the write has overlapped a cut-over, and its reply has a schema, a score or a decision
+    /// that this view lacks.
     pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
         if outcome.record.is_none() && outcome.old.is_none() {
             return self;

@@ -1,10 +1,11 @@
 //! The memory pool of a map with a `max_memory`, on one node (protocol rule 109).
 //!
-//! Every partition has an equal share of the limit. The primaries of a node put their shares into one pool, and count their bytes
-//! against it. So a partition with a popular affinity can use what the others leave, and no node has to ask another.
+//! Every partition has an equal share of the limit. The primaries of a node put their shares into one pool,
+//! and count their bytes against it. So a partition with a popular affinity can use what the others leave,
+//! and no node has to ask another.
 //!
-//! The primaries belong to several workers, so the two sums are atomic. They order nothing: a worker that reads a stale sum
-//! accepts or refuses one write more.
+//! The primaries belong to several workers, so the two sums are atomic. They order nothing: a worker that
+//! reads a stale sum accepts or refuses one write more.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -37,13 +37,15 @@ pub struct View {
     pub version: CatalogVersion,
     /// The maps.
     pub maps: BTreeMap<MapId, Arc<MapView>>,
-    /// The layouts of the maps with rolling features, and of their sections, so that a cut-over need not look at the others.
+    /// The layouts of the maps with rolling features, and of their sections, so that a cut-over need not look
+    /// at the others.
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
-    /// The pools of the maps with a `max_memory`. They belong to the node, and later versions of the view share them.
+    /// The pools of the maps with a `max_memory`. They belong to the node, and later versions of the view
+    /// share them.
     pub memory_pools: BTreeMap<MapId, Arc<memory_pool::MemoryPool>>,
     /// Whether any map has `[rolling.latest]`.
     pub has_latest_maps: bool,
@@ -100,7 +102,8 @@ pub struct MapView {
     pub enricher: Option<Arc<Enricher>>,
     /// The columns that windows read, of its own entity or of others.
     pub(crate) window_inputs: BTreeSet<usize>,
-    /// The columns that clients write and models or rules read, directly or through derived columns, in ascending order. None is a label.
+    /// The columns that clients write and models or rules read, directly or through derived columns, in
+    /// ascending order. None is a label.
     pub model_inputs: Vec<usize>,
     /// The candidate of one of its bindings.
     pub candidate: Option<CandidateView>,
@@ -108,7 +111,8 @@ pub struct MapView {
     pub(crate) latest: Option<LatestPlan>,
     /// The score columns of the type `str`, which may hold rules.
     pub(crate) text_scores: Vec<usize>,
-    /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no binding names.
+    /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no
+    /// binding names.
     pub(crate) retired: Vec<usize>,
     /// The columns of the rolling features that were added after the map was created.
     pub(crate) added_features: Vec<usize>,
@@ -182,7 +186,8 @@ impl MapView {
         self.latest.is_some() || self.plans().any(|(_, plan)| !plan.is_retired())
     }
 
-    /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
+    /// The packed row with its computed columns, which follow all of its other columns; none if the map has
+    /// none.
     pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
         let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
         let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
@@ -211,7 +216,8 @@ impl View {
         View::default().recompile(catalog)
     }
 
-    /// Like [`compile`](Self::compile), but shares with this view the maps whose definitions are the same in `catalog`.
+    /// Like [`compile`](Self::compile), but shares with this view the maps whose definitions are the same in
+    /// `catalog`.
     pub fn recompile(&self, catalog: &Catalog) -> Result<View> {
         let view = |map: &Arc<Map>| match self.maps.get(&map.id) {
             Some(view) if view.dependencies == Dependencies::of(catalog, map)? => Ok((map.id, view.clone())),
@@ -268,7 +274,8 @@ impl View {
         self.layouts.keys().any(|id| *id != id.owner())
     }
 
-    /// Refuses access to the rows of a map while it is being restored: those that are yet to come would seem absent (protocol rule 53).
+    /// Refuses access to the rows of a map while it is being restored: those that are yet to come would seem
+    /// absent (protocol rule 53).
     #[inline]
     pub fn check_not_restoring(&self, map: MapId) -> Result<()> {
         self.restoring.as_ref().filter(|open| open.fills(map)).map_or(Ok(()), |open| Err(open.refusal()))
@@ -282,8 +289,8 @@ impl View {
 
     /// The cut-over of a partition that has these maps, by id.
     ///
-    /// Ids rise and are never reused, so a map is new if its id is above all that the partition knows. That makes
-    /// a new map cost the same however many there are. Only a dropped map is searched for among all.
+    /// Ids rise and are never reused, so a map is new if its id is above all that the partition knows. That
+    /// makes a new map cost the same however many there are. Only a dropped map is searched for among all.
     pub fn cutover(
         &self,
         known: impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone,
@@ -297,7 +304,8 @@ impl View {
         self.cutover_with(created, dropped)
     }
 
-    /// Like `cutover`, but diffs against the maps in the store: the catalog of a forced cluster may be older than the rows.
+    /// Like `cutover`, but diffs against the maps in the store: the catalog of a forced cluster may be older
+    /// than the rows.
     pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
         let stored: BTreeSet<MapId> = stored.collect();
         let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();
@@ -369,7 +377,8 @@ impl MapView {
         self.deciders.iter().map(identity).eq(other.deciders.iter().map(identity))
     }
 
-    /// Whether both score rows with the same bindings and models, and read the lineage of stored scores alike.
+    /// Whether both score rows with the same bindings and models, and read the lineage of stored scores
+    /// alike.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {
             a.id == b.id && a.revision == b.revision && a.schema == b.schema && a.owns_like(b)

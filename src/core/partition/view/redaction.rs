@@ -1,8 +1,9 @@
 //! Redaction of replies for writers without the grant `read`.
 //!
-//! A put's reply has no columns but its scores. The reason why a binding refuses a row may still quote an input ("the feature
-//! `customer_country` is \"DE\", a category that the model does not know"), and so reveal context to any writer. The rule behind
-//! a decision would teach a writer how to evade it, and so would an expression that an error quotes.
+//! A put's reply has no columns but its scores. The reason why a binding refuses a row may still quote an
+//! input ("the feature `customer_country` is \"DE\", a category that the model does not know"), and so reveal
+//! context to any writer. The rule behind a decision would teach a writer how to evade it, and so would an
+//! expression that an error quotes.
 
 use embergrid_base::{
     row::{RowRef, Scalar, with_scores},
@@ -17,11 +18,13 @@ use crate::{
 
 /// Ends the part of an error's message that every writer may see.
 const CANNOT_SCORE: &str = "` cannot score the row with its context";
-/// Begins the message of a conflict with a stored event. The name of the column follows, which would help to guess the stored row.
+/// Begins the message of a conflict with a stored event. The name of the column follows, which would help to
+/// guess the stored row.
 pub(crate) const EVENT_IS_STORED: &str = "the event is stored already, with another value";
 const WITHHELD: &str =
     "the reason may quote expressions, context or computed columns, and requires the grant `read` on the map";
-/// The texts after which an error quotes an expression, each with its replacement. A section of windows is named by its entity.
+/// The texts after which an error quotes an expression, each with its replacement. A section of windows is
+/// named by its entity.
 const QUOTES: [(&str, &str); 2] = [("context `", "in the context"), ("`: in `", "`: in its expression")];
 
 impl MapView {
@@ -33,7 +36,8 @@ impl MapView {
         })
     }
 
-    /// Marks the error with which a binding refuses a write, if [`redact`](Self::redact) must withhold its details.
+    /// Marks the error with which a binding refuses a write, if [`redact`](Self::redact) must withhold its
+    /// details.
     pub(crate) fn mark_refusal(&self, binding: &Compiled, error: Error) -> Error {
         if error.is_transient() || !self.reads_context(binding) {
             return error;
@@ -41,16 +45,17 @@ impl MapView {
         error.within(format_args!("the binding `{}{CANNOT_SCORE}", binding.name))
     }
 
-    /// The reply to a put without the rules of its decisions, and without the reasons that may quote context or computed columns.
-    /// It names no uncounted or ignored columns either, which would confirm a guess of a stored value.
+    /// The reply to a put without the rules of its decisions, and without the reasons that may quote context
+    /// or computed columns. It names no uncounted or ignored columns either, which would confirm a guess of a
+    /// stored value.
     pub fn redact(&self, answer: Result<Outcome>) -> Result<Outcome> {
         let outcome = answer.map_err(redact_error)?;
         let record = outcome.record.map(|record| self.redact_rules(self.redact_reasons(record)));
         Ok(Outcome { record: record.transpose()?, uncounted: None, ignored: None, ..outcome })
     }
 
-    /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may have rules that this
-    /// view lacks. Fails for a row of a newer schema.
+    /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may
+    /// have rules that this view lacks. Fails for a row of a newer schema.
     fn redact_rules(&self, record: Record) -> Result<Record> {
         let Some(schema) = self.map.schema() else { return Ok(record) };
         let row = RowRef::trusted(schema, record.value())?;
@@ -88,7 +93,8 @@ impl MapView {
     }
 }
 
-/// The error of a write without expressions, without the column in which it differs from a stored event, and without the reasons that may quote context or computed columns.
+/// The error of a write without expressions, without the column in which it differs from a stored event, and
+/// without the reasons that may quote context or computed columns.
 pub fn redact_error(error: Error) -> Error {
     if error.message.starts_with(EVENT_IS_STORED) {
         return Error { message: EVENT_IS_STORED.into(), ..error };

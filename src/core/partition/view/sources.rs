@@ -15,17 +15,19 @@ use crate::{
     store::SourceMark,
 };
 
-/// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state map.
+/// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state
+/// map.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceRules {
     pub(crate) id: ConnectorId,
-    /// A hash of the source's name and table, if it mirrors a table that it can read again, and so marks its rows. Unlike its id,
-    /// that is the same after it is deleted and applied again.
+    /// A hash of the source's name and table, if it mirrors a table that it can read again, and so marks its
+    /// rows. Unlike its id, that is the same after it is deleted and applied again.
     pub(crate) marks_as: Option<u64>,
-    /// The indices of the columns in the `set` of the map's other sources. A null in one of them leaves the stored value.
+    /// The indices of the columns in the `set` of the map's other sources. A null in one of them leaves the
+    /// stored value.
     pub(crate) set_by_others: Vec<usize>,
-    /// Whether every absent field leaves the stored value: in an event map, and where another source updates the map without
-    /// `set`, and so may set any column.
+    /// Whether every absent field leaves the stored value: in an event map, and where another source updates
+    /// the map without `set`, and so may set any column.
     pub(crate) keeps_absent: bool,
     /// The indices of the labels that belong to the source, and follow its origin.
     pub(crate) labels: Vec<usize>,
@@ -115,7 +117,8 @@ impl OnDelete {
             }
         };
 
-        // There is no patch without a column, as for a source that has not met any of the map's labels in its table.
+        // There is no patch without a column, as for a source that has not met any of the map's labels in its
+        // table.
         patch.map_or(OnDelete::Ignore, OnDelete::Update)
     }
 }
@@ -149,8 +152,8 @@ fn updaters(catalog: &Catalog, map: MapId) -> impl Iterator<Item = &Arc<Source>>
 
 /// The names of the labels that belong to a source.
 ///
-/// A table of payments may have an unused column `is_fraud`, while a second source sets that label from the chargebacks. So the
-/// source that puts the rows leaves a label to one that updates it.
+/// A table of payments may have an unused column `is_fraud`, while a second source sets that label from the
+/// chargebacks. So the source that puts the rows leaves a label to one that updates it.
 fn labels_of<'a>(catalog: &'a Catalog, source: &'a Source) -> impl Iterator<Item = &'a String> {
     let is_left_to_another = move |label: &String| {
         source.spec.write == WriteMode::Put

@@ -1,4 +1,5 @@
-//! The admission time of a new event, in whose order a backfill replays the events of all partitions (protocol rule 67).
+//! The admission time of a new event, in whose order a backfill replays the events of all partitions
+//! (protocol rule 67).
 
 use embergrid_base::{
     row::{ADMITTED, RowRef},
@@ -8,11 +9,12 @@ use embergrid_base::{
 use super::operation::Operation;
 use crate::{enrich::check_admission, partition::primary::log_writer::LogWriter, rolling::Plan};
 
-/// The greatest distance between the time of a batch and the clock of a primary that accepts it, in microseconds.
+/// The greatest distance between the time of a batch and the clock of a primary that accepts it, in
+/// microseconds.
 const MAX_BATCH_SKEW_US: u64 = 60_000_000;
 
-/// Cluster time in microseconds. Unlike partition time, it compares across partitions. A node that does not know it admits no
-/// event that windows count.
+/// Cluster time in microseconds. Unlike partition time, it compares across partitions. A node that does not
+/// know it admits no event that windows count.
 #[inline]
 pub(super) fn now_us(log: &LogWriter<'_>) -> i64 {
     log.env.now.cluster_us().unwrap_or_else(|| log.partition_time().as_micros())
@@ -36,7 +38,8 @@ pub(super) fn admission_time(
         return Ok(stated_us);
     }
 
-    // A writer must not be able to put a live row into the past, where later backfills would let other rows see it.
+    // A writer must not be able to put a live row into the past, where later backfills would let other rows
+    // see it.
     match op.request.precedence.batch_time_us {
         Some(batch_us) if batch_us.get().abs_diff(now_us) <= MAX_BATCH_SKEW_US => Ok(batch_us.get()),
         _ => Ok(now_us),

@@ -1,4 +1,5 @@
-//! The stage `Append`: the producer of an operation appends its changes, together with its own record of progress.
+//! The stage `Append`: the producer of an operation appends its changes, together with its own record of
+//! progress.
 
 use embergrid_base::types::Error;
 use smallvec::smallvec;
@@ -19,7 +20,8 @@ pub(crate) struct Completion {
     pub(crate) delivery_wait_us: u64,
     /// Whether the write's event is older than its entity's newest, but within the lateness.
     pub(crate) is_late: bool,
-    /// The first fixed column in which a source's record differs from the stored event, which keeps its value.
+    /// The first fixed column in which a source's record differs from the stored event, which keeps its
+    /// value.
     pub(crate) differing_column: Option<usize>,
 }
 

@@ -1,4 +1,5 @@
-//! The stage `Assemble`: builds the stored row from the write, the scores that have come and those that it keeps.
+//! The stage `Assemble`: builds the stored row from the write, the scores that have come and those that it
+//! keeps.
 
 use std::mem;
 
@@ -166,7 +167,8 @@ impl Assembly<'_> {
             return None;
         }
 
-        // The new version tells a dead letter of the same source that a later record has confirmed the labels (rule 100).
+        // The new version tells a dead letter of the same source that a later record has confirmed the labels
+        // (rule 100).
         if op.policy.is_batched && matches!(op.request.op, Op::Patch(_)) {
             return None;
         }
@@ -201,7 +203,8 @@ impl Assembly<'_> {
         }
     }
 
-    /// The put of the row, with its own event and those for other partitions. They commit together, or not at all.
+    /// The put of the row, with its own event and those for other partitions. They commit together, or not at
+    /// all.
     fn put(&self, new: Record) -> Completion {
         let Assembly { log, op, write, .. } = *self;
         let map = op.request.map;

@@ -1,4 +1,5 @@
-//! The stage `Compute`: computed columns, and then the choice of the revision that serves the complete row (protocol rule 80).
+//! The stage `Compute`: computed columns, and then the choice of the revision that serves the complete row
+//! (protocol rule 80).
 
 use super::{
     Next, Stage, WritePath,

@@ -1,4 +1,5 @@
-//! The stage `Context`: a write asks the partitions of its sections for their values (protocol rules 59 to 61, and 111).
+//! The stage `Context`: a write asks the partitions of its sections for their values (protocol rules 59 to
+//! 61, and 111).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -19,12 +20,13 @@ use crate::{
     partition::{Effect, MemoryPermit, ReadId, delivery::turns::skip_turns},
 };
 
-/// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the entry for the backups.
+/// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the
+/// entry for the backups.
 const COPIES: usize = 4;
 
 impl WritePath<'_> {
-    /// Sends the open reads of a write, and waits until they are answered or due again. Once none is open or their time is up, the
-    /// write goes on, and the deadlines of its scores begin.
+    /// Sends the open reads of a write, and waits until they are answered or due again. Once none is open or
+    /// their time is up, the write goes on, and the deadlines of its scores begin.
     pub(super) fn context(
         &mut self,
         op: &mut Operation,
@@ -50,8 +52,8 @@ impl WritePath<'_> {
                 return Next::Wait { stage: Stage::Context(write, reads), until_us };
             }
 
-            // A client can retry a refused write. An admitted event is never refused (rule 29), nor is a record that later ones
-            // of its batch may have overtaken: those miss the lookup.
+            // A client can retry a refused write. An admitted event is never refused (rule 29), nor is a
+            // record that later ones of its batch may have overtaken: those miss the lookup.
             if needed_bytes > 0 && write.event.is_none() && !op.policy.is_batched {
                 return Next::Go(Stage::refusal(no_memory(needed_bytes)));
             }
@@ -71,9 +73,11 @@ impl WritePath<'_> {
         Next::Go(Stage::Compute(write))
     }
 
-    /// Reserves memory for the looked-up values of a write, and adds the permit. Returns false if the write must wait.
+    /// Reserves memory for the looked-up values of a write, and adds the permit. Returns false if the write
+    /// must wait.
     fn reserve_lookups(&self, op: &Operation, bytes: usize, permits: &mut Vec<MemoryPermit>) -> bool {
-        // Writes get memory in their order. A later event could otherwise hold it while it waits for an earlier one.
+        // Writes get memory in their order. A later event could otherwise hold it while it waits for an
+        // earlier one.
         let id = self.table.id_for(op);
         if self.table.awaiting_memory.first().is_some_and(|first| *first < id) {
             return false;
@@ -166,7 +170,8 @@ fn with_zeros(enricher: &Enricher, packed: &[u8]) -> Option<Vec<u8>> {
     with_scores(&enricher.schema, packed, &Vec::from_iter(zeros)).ok()
 }
 
-/// Puts the values of one section into the row of a write. Returns whether that was the last answer that it waited for.
+/// Puts the values of one section into the row of a write. Returns whether that was the last answer that it
+/// waited for.
 fn take_values(
     write: &mut Write,
     reads: &mut Reads,
@@ -187,7 +192,8 @@ fn take_values(
         write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
             && (section.counts_rows() || enricher.status(values).is_none())
     });
-    // The entity's partition may not know yet which features lack expired rows. The view that has found them ready does.
+    // The entity's partition may not know yet which features lack expired rows. The view that has found them
+    // ready does.
     if let Some(section) = enricher.section(id.section).filter(|section| section.has_horizons()) {
         // Making columns null cannot fail, because the row only gets shorter.
         _ = write

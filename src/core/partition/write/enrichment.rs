@@ -1,5 +1,5 @@
-//! Enrichment on the write path: everything that can refuse a write, before its event is admitted (protocol rules 59, 62 and
-//! 66).
+//! Enrichment on the write path: everything that can refuse a write, before its event is admitted (protocol
+//! rules 59, 62 and 66).
 
 use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
@@ -27,8 +27,8 @@ use crate::{
     store::Record,
 };
 
-/// The reply to a row of history waits at least this many microseconds for its delivery, which slows a load down to the pace of
-/// its targets.
+/// The reply to a row of history waits at least this many microseconds for its delivery, which slows a load
+/// down to the pace of its targets.
 const HISTORY_WAIT_US: u64 = 1_000_000;
 
 /// Prepares the writes of one map.
@@ -44,8 +44,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
-    /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet. `refresh` is none for
-    /// a new row.
+    /// Settles the labels of a write, and finds its reads and its events. The partition does not change yet.
+    /// `refresh` is none for a new row.
     pub(super) fn prepare(
         &self,
         op: &Operation,
@@ -146,8 +146,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         })
     }
 
-    /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the row does not bring,
-    /// as history may.
+    /// Marks the derived values of a new row as missing, until they are filled. Returns the sections that the
+    /// row does not bring, as history may.
     fn begin_context(&self, editor: &mut Editor<'_>, rewrite: &Rewrite<'_>) -> Result<Sections<'a>> {
         let enricher = self.enricher;
         let row = rewrite.new;
@@ -200,7 +200,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
 
 type Sections<'a> = SmallVec<[&'a Section; 4]>;
 
-/// The keys to read for these sections; none for history. A section whose key is null gets its values at once.
+/// The keys to read for these sections; none for history. A section whose key is null gets its values at
+/// once.
 fn find_keys(
     editor: &mut Editor<'_>,
     sections: &[&Section],

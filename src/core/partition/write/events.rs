@@ -1,5 +1,5 @@
-//! Rolling features on the write path: a write that creates a row is admitted as an event, and gets the features of its
-//! entity's window state (protocol rules 27 to 29 and 31).
+//! Rolling features on the write path: a write that creates a row is admitted as an event, and gets the
+//! features of its entity's window state (protocol rules 27 to 29 and 31).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -29,7 +29,8 @@ use crate::{
     store::Record,
 };
 
-/// The largest window state that is folded while it is read. The result stays in memory until the commit, so larger ones wait for that.
+/// The largest window state that is folded while it is read. The result stays in memory until the commit, so
+/// larger ones wait for that.
 const MAX_EARLY_FOLD_BYTES: usize = 4 << 10;
 
 /// Computes the rolling features of one map.
@@ -45,7 +46,8 @@ impl<'a, 'b> Events<'a, 'b> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
 
-    /// Puts the features into a new row. Unless it is a dry run, its event is admitted, and the write must be committed from here on.
+    /// Puts the features into a new row. Unless it is a dry run, its event is admitted, and the write must be
+    /// committed from here on.
     pub(super) fn add_features(
         &mut self,
         op: &Operation,
@@ -64,7 +66,8 @@ impl<'a, 'b> Events<'a, 'b> {
         self.admit(op, write, false, effects)
     }
 
-    /// Reads the features again that a dry run over a stored event renews: `unseen`, if the run tries another value.
+    /// Reads the features again that a dry run over a stored event renews: `unseen`, if the run tries another
+    /// value.
     pub(super) fn renew(&self, op: &Operation, write: &mut Write, refresh: &Refresh) -> Result<()> {
         let plan = self.plan;
         if !plan.columns().any(|column| refresh.renews(column)) {
@@ -90,7 +93,8 @@ impl<'a, 'b> Events<'a, 'b> {
         Ok(())
     }
 
-    /// Reads the features of a new row, and admits its event. `is_replaced` says that the row's time was in the future, and is the present by now.
+    /// Reads the features of a new row, and admits its event. `is_replaced` says that the row's time was in
+    /// the future, and is the present by now.
     fn admit(
         &mut self,
         op: &Operation,
@@ -106,7 +110,8 @@ impl<'a, 'b> Events<'a, 'b> {
         let definition = self.log.head.definition(map)?;
         let store = &self.log.state.store;
         let record = match op.policy.stores {
-            // The reply to a dry run does not wait for events that may yet be lost, so it must not count them.
+            // The reply to a dry run does not wait for events that may yet be lost, so it must not count
+            // them.
             false => committed(store, map, entity.packed()),
             true => self.log.head.entities.latest(store, map, entity.packed()),
         };

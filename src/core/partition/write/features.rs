@@ -55,8 +55,8 @@ fn read_rolling(
     Ok(Outcome { record: Some(record), ..Outcome::default() })
 }
 
-/// The features of all sections of windows over `entity`, for the value that is the affinity of the request's key. The row
-/// has nothing else but their time. Features that await their backfill are null.
+/// The features of all sections of windows over `entity`, for the value that is the affinity of the request's
+/// key. The row has nothing else but their time. Features that await their backfill are null.
 fn read_windows(
     log: &LogWriter<'_>,
     view: &MapView,

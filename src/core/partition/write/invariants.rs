@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::{Stage, WritePath, parking::Parked};
 
 impl WritePath<'_> {
-    /// Panics if a lock, a timer, a ticket or a place in a queue has no parked owner, or if nothing will wake an operation.
+    /// Panics if a lock, a timer, a ticket or a place in a queue has no parked owner, or if nothing will wake
+    /// an operation.
     pub(crate) fn assert_invariants(&self) {
         let table = &*self.table;
         assert!(table.ready.is_empty(), "the run queue is not drained");

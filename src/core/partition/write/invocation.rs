@@ -1,7 +1,7 @@
 //! Calls of entry processors: their input and their output (protocol rule 82).
 //!
-//! The partition does not run modules. It holds the key's lock, hands out a [`ProcessorTask`], and treats the [`ProcessorOutput`]
-//! like a client's write.
+//! The partition does not run modules. It holds the key's lock, hands out a [`ProcessorTask`], and treats the
+//! [`ProcessorOutput`] like a client's write.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -49,7 +49,8 @@ impl ProcessorTask {
         self.window_state.as_ref().map_or(0, Record::size)
     }
 
-    /// Calls `with` on the rolling features of the key's entity by column, as a read of them at [`now`](Self::now) gives them.
+    /// Calls `with` on the rolling features of the key's entity by column, as a read of them at
+    /// [`now`](Self::now) gives them.
     ///
     /// # Errors
     /// `invalid` if the map has none.

@@ -37,8 +37,8 @@ impl KeyLocks {
         self.queues.entry(key).or_default().push(op);
     }
 
-    /// Leaves the queue of a key, whether the operation holds the lock or waits for it. Returns the next holder, if the lock is
-    /// passed on.
+    /// Leaves the queue of a key, whether the operation holds the lock or waits for it. Returns the next
+    /// holder, if the lock is passed on.
     pub(super) fn release(&mut self, key: MapKeyHash, op: OpId) -> Option<OpId> {
         let queue = self.queues.get_mut(&key)?;
         let index = queue.iter().position(|queued| *queued == op)?;

@@ -3,7 +3,8 @@
 use super::{Next, Stage, WritePath, operation::Operation};
 
 impl WritePath<'_> {
-    /// Passes if the key is free. The lock is only taken when an operation is parked: until then, nothing else runs.
+    /// Passes if the key is free. The lock is only taken when an operation is parked: until then, nothing
+    /// else runs.
     #[inline]
     pub(super) fn lock(&mut self, op: &Operation) -> Next {
         if self.table.locks.is_free(op.lock_key()) {

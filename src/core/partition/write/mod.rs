@@ -1,9 +1,10 @@
 //! The path of a write at its primary, from its admission by a [producer](super::producers) to its log entry.
 //!
-//! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage is the function and
-//! the file of its name. It returns [`Next`], and never calls another stage. Only [`WritePath::advance`] parks an operation, and
-//! only [`WritePath::wake`] resumes it. A cut-over sends it back to an earlier stage. An operation that waits after `Lock` holds
-//! its key, unless it is a dry run. An event is a new row of an event map; rules are those of `docs/internals/protocol.md`.
+//! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage
+//! is the function and the file of its name. It returns [`Next`], and never calls another stage. Only
+//! [`WritePath::advance`] parks an operation, and only [`WritePath::wake`] resumes it. A cut-over sends it
+//! back to an earlier stage. An operation that waits after `Lock` holds its key, unless it is a dry run. An
+//! event is a new row of an event map; rules are those of `docs/internals/protocol.md`.
 
 use self::{
     append::Completion,
@@ -18,26 +19,33 @@ use super::{Effect, Request, View, primary::log_writer::LogWriter};
 /// The position of an operation on the path, with the data that it has there.
 #[derive(Debug)]
 enum Stage {
-    /// **Waits for its key**, behind earlier operations on it. The request's deadline refuses it. A source may start it again instead.
+    /// **Waits for its key**, behind earlier operations on it. The request's deadline refuses it. A source
+    /// may start it again instead.
     Lock,
-    /// Chooses the action, given the latest version of the row. Refusals, removals and rows that gain no values go on to `Append`.
+    /// Chooses the action, given the latest version of the row. Refusals, removals and rows that gain no
+    /// values go on to `Append`.
     Resolve,
-    /// **Waits for its entry processor**, and returns to `Resolve` with the output. The request's deadline refuses it.
+    /// **Waits for its entry processor**, and returns to `Resolve` with the output. The request's deadline
+    /// refuses it.
     Process(Box<ProcessorCall>),
-    /// Adds labels and rolling features. An event is admitted here, and cannot be refused afterwards (rule 29).
+    /// Adds labels and rolling features. An event is admitted here, and cannot be refused afterwards (rule
+    /// 29).
     Prepare(Box<Write>),
-    /// **Waits for its context** from other partitions. At the context's deadline, it goes on without the missed values.
+    /// **Waits for its context** from other partitions. At the context's deadline, it goes on without the
+    /// missed values.
     Context(Box<Write>, Box<Reads>),
     /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
     Compute(Box<Write>),
-    /// **Waits for its scores**, once for each stage of chained models (rule 102). At the binding's deadline, it goes on, and `Assemble` marks or refuses the row.
+    /// **Waits for its scores**, once for each stage of chained models (rule 102). At the binding's deadline,
+    /// it goes on, and `Assemble` marks or refuses the row.
     Score(Box<Write>),
-    /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its source** (rule 71), without a deadline.
+    /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its source**
+    /// (rule 71), without a deadline.
     Order(Box<Write>),
     /// Builds the stored row: scores, decisions and lineage.
     Assemble(Box<Write>),
-    /// Appends the entry. The key is free then; the reply waits for the commit, and for a limited time for deliveries to other entities.
-    /// Stages that complete a write call it directly, which spares the box.
+    /// Appends the entry. The key is free then; the reply waits for the commit, and for a limited time for
+    /// deliveries to other entities. Stages that complete a write call it directly, which spares the box.
     Append(Box<Completion>),
 }
 

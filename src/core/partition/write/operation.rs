@@ -36,13 +36,16 @@ pub(crate) struct Operation {
     pub(super) hash: KeyHash,
     pub(crate) issuer: Issuer,
     pub(super) policy: Policy,
-    /// The id that it got when it was first parked. An operation that never waits has no id, and takes no lock.
+    /// The id that it got when it was first parked. An operation that never waits has no id, and takes no
+    /// lock.
     pub(crate) id: Option<OpId>,
     /// The origins of the request's retries, which get the same answer.
     pub(crate) retries: Vec<Origin>,
-    /// The tokens of the request that are yet to be checked and recorded. An operation that starts over has used them.
+    /// The tokens of the request that are yet to be checked and recorded. An operation that starts over has
+    /// used them.
     pub(super) precedence: Precedence,
-    /// The start of its score deadlines: its admission, or the end of its wait for a processor, context or a failed candidate.
+    /// The start of its score deadlines: its admission, or the end of its wait for a processor, context or a
+    /// failed candidate.
     pub(super) score_from_us: u64,
     /// The output of its processor, once that has run.
     pub(crate) output: Option<Box<ProcessorOutput>>,
@@ -88,8 +91,8 @@ impl Operation {
         displaced
     }
 
-    /// Whether its write may be stored without the score of this binding. An admitted event always may (rule 29), also if the
-    /// features were retired and the binding has changed since.
+    /// Whether its write may be stored without the score of this binding. An admitted event always may (rule
+    /// 29), also if the features were retired and the binding has changed since.
     pub(super) fn may_lack(&self, write: &Write, binding: &Compiled) -> bool {
         let is_optional = binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored;
         write.event.is_some() || (is_optional && !self.policy.needs_all_scores)

@@ -1,5 +1,5 @@
-//! The stage `Order`: scores come in any order, but the events of an entity (protocol rule 30) and the records of a batch (rule 71)
-//! are appended in the order of their admission.
+//! The stage `Order`: scores come in any order, but the events of an entity (protocol rule 30) and the
+//! records of a batch (rule 71) are appended in the order of their admission.
 
 use embergrid_base::mutant::Mutant;
 

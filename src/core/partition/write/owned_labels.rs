@@ -1,5 +1,5 @@
-//! A label that follows the table of a source belongs to that source (protocol rule 97). The next change of the table's row would
-//! silently undo the value of any other writer, so that writer is refused.
+//! A label that follows the table of a source belongs to that source (protocol rule 97). The next change of
+//! the table's row would silently undo the value of any other writer, so that writer is refused.
 
 use embergrid_base::{
     row::{Kind, RowRef, Scalar},
@@ -13,8 +13,8 @@ use super::{
 };
 
 impl WritePath<'_> {
-    /// Refuses a write that changes a label of a source other than its own. The labels of `write` must be settled already, so that
-    /// a repeated put, whose labels are outdated, changes none.
+    /// Refuses a write that changes a label of a source other than its own. The labels of `write` must be
+    /// settled already, so that a repeated put, whose labels are outdated, changes none.
     pub(super) fn check_owned_labels(&self, op: &Operation, write: &Write) -> Result<()> {
         let Some(owned) = self.view.owned_labels.get(&op.request.map) else { return Ok(()) };
         let (Some(old), Some(schema)) = (&write.old, write.map.map.schema()) else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits, and their places in
-//! the queues of their entity and their batch.
+//! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits,
+//! and their places in the queues of their entity and their batch.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -177,8 +177,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Takes out a parked operation, and cancels its timer and its score requests. It keeps its lock and its places in the queues.
-    /// The only caller is [`wake`](Self::wake).
+    /// Takes out a parked operation, and cancels its timer and its score requests. It keeps its lock and its
+    /// places in the queues. The only caller is [`wake`](Self::wake).
     pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
         let Parked { op, stage, until_us } = self.table.parked.remove(&id)?;
         if let Some(until_us) = until_us {

@@ -1,5 +1,5 @@
-//! The differences between live writes, history and dry runs, and between their producers. Stages read the [`Policy`], and never
-//! the mode of a request.
+//! The differences between live writes, history and dry runs, and between their producers. Stages read the
+//! [`Policy`], and never the mode of a request.
 
 use embergrid_base::{mutant::Mutant, types::JobId};
 
@@ -30,7 +30,8 @@ pub(super) struct Policy {
     pub(super) is_sampled: bool,
     /// A new row gets its context from a replay.
     pub(super) defers_context: bool,
-    /// The rules of the bindings decide the row. Otherwise it keeps its decisions, whatever changes (rule 78).
+    /// The rules of the bindings decide the row. Otherwise it keeps its decisions, whatever changes (rule
+    /// 78).
     pub(super) gets_decisions: bool,
     /// Scores of the old row are kept if their inputs are the same (rule 57).
     pub(super) keeps_scores: bool,
@@ -94,7 +95,8 @@ impl Policy {
     /// Completes the policy of a source's record, once it is known whether the map has its row.
     #[inline]
     pub(super) fn adapt_to_record(&mut self, record: &SourceRecord, rules: &SourceRules, has_row: bool) {
-        // Over a stored event, a row of history is an ordinary report of its labels. Only a user corrects events.
+        // Over a stored event, a row of history is an ordinary report of its labels. Only a user corrects
+        // events.
         let is_history = record.snapshot == Some(SnapshotKind::History) && !has_row;
         self.defers_context = is_history;
         self.gets_decisions = !is_history;

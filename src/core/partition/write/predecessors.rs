@@ -7,8 +7,8 @@ use embergrid_base::types::{Error, Precedence, Result};
 /// The most tokens that are kept. Only those pile up whose successors never come.
 const MAX_TOKENS: usize = 4096;
 
-/// The tokens of the writes that this primary has resolved, until their successors come. They are soft state: the loss of one
-/// costs its client a retry.
+/// The tokens of the writes that this primary has resolved, until their successors come. They are soft state:
+/// the loss of one costs its client a retry.
 #[derive(Debug, Default)]
 pub(super) struct Predecessors(BTreeSet<NonZeroU64>);
 

@@ -1,4 +1,5 @@
-//! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it any more (protocol rule 29).
+//! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it
+//! any more (protocol rule 29).
 
 use embergrid_base::{
     mutant::Mutant,
@@ -79,7 +80,8 @@ impl WritePath<'_> {
         Ok(reads)
     }
 
-    /// Gives a write the values that it keeps of the stored row. Returns the treatment of its derived columns.
+    /// Gives a write the values that it keeps of the stored row. Returns the treatment of its derived
+    /// columns.
     fn compare_with_stored(&self, op: &Operation, write: &mut Write) -> Result<Refresh> {
         let is_event = op.meets_stored_event(write);
         let mut is_correction = false;
@@ -108,7 +110,8 @@ impl WritePath<'_> {
     }
 }
 
-/// Counts a write whose values are ignored for the sake of stored labels. A job has no reply to name them, so it refuses the row.
+/// Counts a write whose values are ignored for the sake of stored labels. A job has no reply to name them, so
+/// it refuses the row.
 fn report_ignored(op: &Operation, write: &Write, effects: &mut Vec<Effect>) -> Result<()> {
     let Some(column) = write.ignored.first() else { return Ok(()) };
     if matches!(op.issuer, Issuer::Job(_)) {

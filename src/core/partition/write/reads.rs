@@ -1,4 +1,5 @@
-//! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92, 93 and 111).
+//! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92, 93 and
+//! 111).
 
 use std::mem;
 
@@ -77,7 +78,8 @@ impl OpenRead {
     }
 }
 
-/// Has the reads of a new row carry its events. An event for an entity that the row does not read gets a message of its own.
+/// Has the reads of a new row carry its events. An event for an entity that the row does not read gets a
+/// message of its own.
 pub(super) fn announce(reads: &mut OpenReads, enricher: &Enricher, events: &[SectionEvent]) {
     for event in
         events.iter().filter(|event| enricher.section(event.section).is_some_and(Section::counts_rows))
@@ -225,8 +227,8 @@ impl Reads {
         }
     }
 
-    /// Records that the values of a read need memory, and extends the deadline for that wait. Returns false for a late or
-    /// repeated answer.
+    /// Records that the values of a read need memory, and extends the deadline for that wait. Returns false
+    /// for a late or repeated answer.
     pub(super) fn note_too_long(&mut self, id: ReadId, bytes: usize, op: &Operation, now_us: u64) -> bool {
         let Some(index) = self.find(id) else { return false };
         let open = &mut self.open[index];

@@ -135,8 +135,9 @@ impl WritePath<'_> {
         let row = merged(record, rules, row, &stored, view)?;
         let mark = rules.mark(record.split);
 
-        // A resync reads every row again, and most of them are as they were. Those only have to survive the sweep. An event with
-        // the same values may still gain something: the time of a label, or the knowledge that a new column is null.
+        // A resync reads every row again, and most of them are as they were. Those only have to survive the
+        // sweep. An event with the same values may still gain something: the time of a label, or the
+        // knowledge that a new column is null.
         let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
         if is_refresh && !view.map.is_event_map() && is_unchanged(&row, &stored, view)? {
             return Ok(complete(op, mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark))));
@@ -152,7 +153,8 @@ impl WritePath<'_> {
         self.write_row(op, view, Some(stored), &row, lifetime)
     }
 
-    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that source's table.
+    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that
+    /// source's table.
     fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
         let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
         row.source_mark()
@@ -160,7 +162,8 @@ impl WritePath<'_> {
     }
 }
 
-/// Whether the row of a snapshot may be an event that an erasure has removed. Without event times, any row may be.
+/// Whether the row of a snapshot may be an event that an erasure has removed. Without event times, any row
+/// may be.
 fn may_be_erased(record: &SourceRecord, row: &Bytes, view: &MapView) -> bool {
     let Some(erased_at) = view.map.erased_at else { return false };
     if record.snapshot.is_none() || !view.map.is_event_map() {
@@ -185,7 +188,8 @@ fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Optio
 
 /// The position that a record leaves in its row.
 ///
-/// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier positions, and still follows it.
+/// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier
+/// positions, and still follows it.
 fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
     match record.op.replacement_kind() {
         Some(ReplacementKind::Upsert) => None,
@@ -193,7 +197,8 @@ fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView)
     }
 }
 
-/// Whether a record is older than the labels of its row. After a restart, Debezium delivers its last changes again.
+/// Whether a record is older than the labels of its row. After a restart, Debezium delivers its last changes
+/// again.
 pub(crate) fn is_redelivered(
     record: &SourceRecord,
     rules: &SourceRules,
@@ -222,7 +227,8 @@ fn is_unchanged(row: &[u8], stored: &Record, view: &MapView) -> Result<bool> {
     Ok(!(0..schema.data_columns()).any(|at| old.differs(&new, at)))
 }
 
-/// The `row` of a record, with the values that it keeps of the stored one, and with the reversals of the source's labels.
+/// The `row` of a record, with the values that it keeps of the stored one, and with the reversals of the
+/// source's labels.
 fn merged<'a>(
     record: &SourceRecord,
     rules: &SourceRules,
@@ -265,15 +271,16 @@ fn merged<'a>(
     let mut editor = Editor::new(schema, row)?;
     editor.copy(old, kept)?;
     for label in reversed {
-        // A put of false without a time is taken for a repeat of the row as it was first written. With the stored time, it is a row
-        // that was read and changed, and takes the label back now (rule 66).
+        // A put of false without a time is taken for a repeat of the row as it was first written. With the
+        // stored time, it is a row that was read and changed, and takes the label back now (rule 66).
         editor.set(label.value, Scalar::Bool(false))?;
         editor.copy(old, new.is_null(label.time).then_some(label.time))?;
     }
     Ok(Cow::Owned(editor.finish()?.into()))
 }
 
-/// Whether a column is a label of another type than `bool`. The `bool` ones that a put omits are kept by a later stage, with their times.
+/// Whether a column is a label of another type than `bool`. The `bool` ones that a put omits are kept by a
+/// later stage, with their times.
 fn is_undated(view: &MapView, column: usize) -> bool {
     let mut labels = view.enricher.iter().flat_map(|enricher| enricher.labels.iter());
     labels.any(|label| label.column == column && label.dated.is_none())

@@ -1,4 +1,5 @@
-//! The derived columns of a row that is overwritten: which are kept, computed again, or missing (protocol rule 59).
+//! The derived columns of a row that is overwritten: which are kept, computed again, or missing (protocol
+//! rule 59).
 //!
 //! [`Refresh::of`] compares the two rows, and applies the first of these rules that fits each column:
 //!
@@ -13,8 +14,8 @@
 //! | changes any column but a label | retired columns, whose inputs are unknown | missing |
 //! | any | the rest | kept |
 //!
-//! A stored event keeps all of its columns, so only its dry runs and corrections get here. Computed columns always follow their
-//! inputs, and scores have [their own rules](crate::partition::scores::kept).
+//! A stored event keeps all of its columns, so only its dry runs and corrections get here. Computed columns
+//! always follow their inputs, and scores have [their own rules](crate::partition::scores::kept).
 
 use embergrid_base::{
     row::{Editor, Kind, RowRef, keep_missing},
@@ -104,8 +105,8 @@ impl Refresh {
         }
     }
 
-    /// Gives a write the derived columns of the row that it replaces, also in place of those that history brings. The columns that
-    /// are computed again are null and missing until then.
+    /// Gives a write the derived columns of the row that it replaces, also in place of those that history
+    /// brings. The columns that are computed again are null and missing until then.
     pub(super) fn inherit(&self, write: &mut Write) -> Result<()> {
         let (Refresh::Columns(columns), Some(schema), Some(old)) = (self, write.map.map.schema(), &write.old)
         else {
@@ -129,7 +130,8 @@ impl Refresh {
     }
 }
 
-/// Whether a write to a state map reads all of its lookups again. A decision keeps the lookups that it was made with.
+/// Whether a write to a state map reads all of its lookups again. A decision keeps the lookups that it was
+/// made with.
 fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
     let Overwrite { map, old, before, after, is_put, .. } = *write;
     if !op.policy.keeps_scores || map.deciders.iter().any(|decider| write.decides_again(decider)) {
@@ -166,7 +168,8 @@ fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
     is_older_than_binding || map.model_inputs.iter().any(|column| write.differs(*column))
 }
 
-/// A put that repeats a decided row of a state map says nothing about the columns that are newer than it, so they stay missing.
+/// A put that repeats a decided row of a state map says nothing about the columns that are newer than it, so
+/// they stay missing.
 pub(super) fn keep_missing_on_repeat(op: &Operation, write: &mut Write) -> Result<()> {
     let Some(old) = &write.old else { return Ok(()) };
     if !op.policy.keeps_scores || write.map.deciders.is_empty() {

@@ -1,4 +1,5 @@
-//! The stage `Resolve`: turns a request into an answer, a change or a row to complete, given the latest version of its row.
+//! The stage `Resolve`: turns a request into an answer, a change or a row to complete, given the latest
+//! version of its row.
 
 use std::{
     ops::ControlFlow::{self, Break, Continue},
@@ -49,7 +50,8 @@ impl WritePath<'_> {
         self.append(op, completion, effects)
     }
 
-    /// The latest version of an operation's row. An overdue row expires first, so that the operation does not see it (rule 108).
+    /// The latest version of an operation's row. An overdue row expires first, so that the operation does not
+    /// see it (rule 108).
     #[inline]
     fn current_row(&mut self, op: &Operation, effects: &mut Vec<Effect>) -> Option<Record> {
         let map = op.request.map;
@@ -57,7 +59,8 @@ impl WritePath<'_> {
         let is_due =
             self.log.state.store.is_overdue(map, &row) && row.expires_before(self.log.partition_time());
 
-        // A lease may lapse and return while a processor runs. Its output then still belongs to the row that it has read.
+        // A lease may lapse and return while a processor runs. Its output then still belongs to the row that
+        // it has read.
         let is_in_use = op.output.is_some();
         if !is_due || is_in_use || !self.view.maps.contains_key(&map) {
             return Some(row);

@@ -1,4 +1,5 @@
-//! The stage `Score`: a write waits for the scores of its synchronous bindings, which commit in one entry with its row.
+//! The stage `Score`: a write waits for the scores of its synchronous bindings, which commit in one entry
+//! with its row.
 
 use bytes::Bytes;
 use embergrid_base::{
@@ -26,8 +27,8 @@ use crate::{
 };
 
 impl WritePath<'_> {
-    /// Requests the next stage of the scores that a write does not keep of the row that it replaces. The write returns here after
-    /// each stage (rule 102).
+    /// Requests the next stage of the scores that a write does not keep of the row that it replaces. The
+    /// write returns here after each stage (rule 102).
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
         if write.scores.bindings().next().is_none() {
             plan_scores(op, &mut write);
@@ -39,7 +40,8 @@ impl WritePath<'_> {
         }
         let row = match stage_row(&mut write) {
             Ok(row) => row,
-            // An admitted event is stored in any case (rule 29): `Assemble` refuses the scores that its row cannot hold.
+            // An admitted event is stored in any case (rule 29): `Assemble` refuses the scores that its row
+            // cannot hold.
             Err(_) if write.event.is_some() => return Next::Go(Stage::Order(write)),
             Err(error) => return Next::Go(Stage::refusal(error)),
         };
@@ -131,7 +133,8 @@ fn take_score(op: &Operation, write: &mut Write, ticket: Ticket, result: Result<
             write.scores.refuse(ticket, &error)
         }
         Err(mut error) => {
-            // A source would send a record on which the model fails for ever, instead of storing a dead letter.
+            // A source would send a record on which the model fails for ever, instead of storing a dead
+            // letter.
             if op.policy.is_batched && error.class == Class::Internal {
                 error.class = Class::Invalid;
             }

@@ -1,7 +1,7 @@
 //! A write over a stored event (protocol rule 28).
 //!
-//! The first write of a key fixes its row, because windows have counted that row and a client has acted on its decision. So a
-//! later write is compared with the stored row, column by column:
+//! The first write of a key fixes its row, because windows have counted that row and a client has acted on
+//! its decision. So a later write is compared with the stored row, column by column:
 //!
 //! | column | a different value is |
 //! |---|---|
@@ -32,7 +32,8 @@ use crate::partition::{MapView, Op, primary::log_writer::LogWriter, view::redact
 struct Differences {
     /// The fixed columns that have other values.
     fixed: Vec<usize>,
-    /// The labels that have other values after a window has aggregated them, each with the `on` label of that window.
+    /// The labels that have other values after a window has aggregated them, each with the `on` label of that
+    /// window.
     counted_labels: Vec<(usize, usize)>,
     /// The columns about which the write says nothing, so that they keep their stored values.
     unstated: Vec<usize>,
@@ -45,7 +46,8 @@ impl Differences {
         let mut differences = Differences::default();
 
         for column in 0..stored.schema().data_columns() {
-            // A put has a null for every label that its client does not know. A source's record has the stored value there.
+            // A put has a null for every label that its client does not know. A source's record has the
+            // stored value there.
             let is_omitted = is_client_put && written.is_null(column);
 
             if let Some(enricher) = &map.enricher
@@ -60,7 +62,8 @@ impl Differences {
             } else if written.lacks(column) {
                 differences.unstated.push(column);
             } else if stored.lacks(column) {
-                // A client that predates the column sends a null there, which must not use up the one chance to fill it.
+                // A client that predates the column sends a null there, which must not use up the one chance
+                // to fill it.
                 if is_omitted {
                     differences.unstated.push(column);
                 }
@@ -80,11 +83,12 @@ impl Differences {
     }
 }
 
-/// Reduces a write over a stored event to the changes that it may make. Returns whether it corrects the event.
+/// Reduces a write over a stored event to the changes that it may make. Returns whether it corrects the
+/// event.
 ///
 /// # Errors
-/// `conflict` if a client or a job changes a fixed column without being a correction, or asks for new scores. `invalid` if a
-/// correction dates the event in the future.
+/// `conflict` if a client or a job changes a fixed column without being a correction, or asks for new scores.
+/// `invalid` if a correction dates the event in the future.
 pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWriter<'_>) -> Result<bool> {
     let map = &*write.map;
     let (Some(schema), Some(old)) = (map.map.schema(), &write.old) else { return Ok(false) };
@@ -101,7 +105,8 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     let mut corrected = Vec::new();
 
     if op.policy.corrects || Mutant::RewritesEvents.is_on() {
-        // With `future = "now"`, the stored time has replaced one in the future. Loading that row again corrects nothing.
+        // With `future = "now"`, the stored time has replaced one in the future. Loading that row again
+        // corrects nothing.
         if let Some(plan) = &map.rolling
             && fixed.contains(&plan.time)
         {
@@ -121,7 +126,8 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     } else if !fixed.is_empty() {
         return Err(fixed_column_error(schema, &fixed));
     } else {
-        // Without `[rolling]`, the only timestamp is taken for the event time. It may be a due date that an amendment has moved.
+        // Without `[rolling]`, the only timestamp is taken for the event time. It may be a due date that an
+        // amendment has moved.
         if map.rolling.is_none()
             && let Some(time) = map.time_column.filter(|time| stored.differs(&written, *time))
         {

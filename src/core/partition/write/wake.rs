@@ -100,8 +100,8 @@ impl WritePath<'_> {
         self.advance(op, next, effects);
     }
 
-    /// The stage of a write after a cut-over. An admitted event keeps its features and its place in its entity's queue, and goes on
-    /// with `resume` (rule 29). Any other write starts over.
+    /// The stage of a write after a cut-over. An admitted event keeps its features and its place in its
+    /// entity's queue, and goes on with `resume` (rule 29). Any other write starts over.
     fn restart(
         &self,
         op: &Operation,

@@ -1,5 +1,5 @@
-//! Exponential backoff after a stream has timed out. Its connection may hang or crawl while frames still get through, and every
-//! attempt to attach would then stall the writes again.
+//! Exponential backoff after a stream has timed out. Its connection may hang or crawl while frames still get
+//! through, and every attempt to attach would then stall the writes again.
 
 /// The longest pause, in failure timeouts.
 const MAX_PAUSE: u64 = 64;

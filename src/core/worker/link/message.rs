@@ -93,7 +93,8 @@ pub(super) struct StreamId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Batch {
     pub(super) stream: StreamId,
-    /// Counts the batches of the stream from 1. A batch without records repeats the last number, so it may be overtaken.
+    /// Counts the batches of the stream from 1. A batch without records repeats the last number, so it may be
+    /// overtaken.
     pub(super) number: u64,
     /// The entries of attached partitions are committed up to this batch.
     pub(super) mark: u64,

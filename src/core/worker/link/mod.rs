@@ -1,11 +1,14 @@
-//! Links: one stream of entries, acknowledgements and leases for each pair of workers (protocol rules 86 to 89).
+//! Links: one stream of entries, acknowledgements and leases for each pair of workers (protocol rules 86 to
+//! 89).
 //!
 //! - `message`: the wire format;
-//! - `sender`: the half of a link for the partitions that are led here; `primaries` connects it with their cores;
+//! - `sender`: the half of a link for the partitions that are led here; `primaries` connects it with their
+//!   cores;
 //! - `receiver`: the half for those that are led at the other end; `backups` connects it with their cores.
 //!
 //! Architecture invariants:
-//! - A link holds no entry and no lease, only their numbers. Dropping it loses nothing: its partitions go on with frames.
+//! - A link holds no entry and no lease, only their numbers. Dropping it loses nothing: its partitions go on
+//!   with frames.
 //! - A message may be lost, repeated or overtaken. That costs time and nothing else.
 
 mod backoff;

@@ -11,7 +11,8 @@ use super::{Link, message::Acknowledgement};
 use crate::worker::{Effect, Worker, unit::core_in};
 
 impl Worker {
-    /// Attaches a partition to the links that can take it. Call it before the flush, so that its earlier frames have left.
+    /// Attaches a partition to the links that can take it. Call it before the flush, so that its earlier
+    /// frames have left.
     pub(in crate::worker) fn attach(&mut self, now: Now, unit: usize) {
         let links = &mut self.links;
         let unit = &mut self.units[unit];

@@ -1,4 +1,5 @@
-//! One stream, at the backups' end: the entries in its batches that are not applied yet, and the acknowledgement that is due.
+//! One stream, at the backups' end: the entries in its batches that are not applied yet, and the
+//! acknowledgement that is due.
 
 use std::{collections::BTreeSet, mem};
 
@@ -47,7 +48,8 @@ impl Receiver {
         self.attached.iter().copied().collect()
     }
 
-    /// Returns whether a batch is new and leaves no gap. The caller then has to take its records, and to grant the leases of its stamp.
+    /// Returns whether a batch is new and leaves no gap. The caller then has to take its records, and to
+    /// grant the leases of its stamp.
     pub(super) fn take(&mut self, batch: &Batch) -> bool {
         if batch.stream > self.stream {
             *self = Receiver { stream: batch.stream, ..Receiver::default() };

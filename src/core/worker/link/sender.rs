@@ -172,7 +172,8 @@ impl Sender {
         Some((sent.partition, sent.seq))
     }
 
-    /// Moves the commit mark past the committed entries. Returns a partition that has held it back for too long.
+    /// Moves the commit mark past the committed entries. Returns a partition that has held it back for too
+    /// long.
     #[inline]
     pub(super) fn advance_mark(
         &mut self,

@@ -71,7 +71,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// A name that a statement resolves by itself: any without `FROM`, and `"__model.BINDING"`, as an export writes it.
+    /// A name that a statement resolves by itself: any without `FROM`, and `"__model.BINDING"`, as an export
+    /// writes it.
     pub(super) fn statement_name(&self, name: &Ident) -> Option<Result<Typed>> {
         let statement = self.statement?;
         if statement.qualifier.is_none() {

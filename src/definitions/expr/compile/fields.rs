@@ -1,4 +1,5 @@
-//! Type inference for the fields of a [record](crate::expr::record). Values of known types pass through unchanged.
+//! Type inference for the fields of a [record](crate::expr::record). Values of known types pass through
+//! unchanged.
 
 use sqlparser::ast::Expr;
 
@@ -48,7 +49,8 @@ pub(super) fn among_results(results: &[(Typed, &Expr)]) -> Option<Demand> {
     demands().find(|demand| *demand == Demand::Time).or_else(|| demands().next())
 }
 
-/// The demand on the fields among values that are compared. Beside literals such as `'2024-01-31'` they are times.
+/// The demand on the fields among values that are compared. Beside literals such as `'2024-01-31'` they are
+/// times.
 pub(super) fn among_compared<'a, 't: 'a>(
     values: impl Iterator<Item = &'a (Typed, &'t Expr)> + Clone,
 ) -> Result<Option<Demand>> {

@@ -1,5 +1,5 @@
-//! Intervals. One of a fixed length is an integer of milliseconds, as the difference of two timestamps is. One with months has no
-//! value of its own, and only shifts a time.
+//! Intervals. One of a fixed length is an integer of milliseconds, as the difference of two timestamps is.
+//! One with months has no value of its own, and only shifts a time.
 
 use jiff::{Span, SpanRelativeTo};
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, DateTimeField, Expr, Interval, UnaryOperator};

@@ -43,8 +43,8 @@ use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex, shown_na
 
 /// The maximum depth of a tree. A chain of `AND` or `OR` is one level; a chain of `+` has one level per term.
 const MAX_DEPTH: usize = 100;
-/// The most operations. Each takes a token at least and is compiled once, so that only a part that is compiled over and over can
-/// exceed this.
+/// The most operations. Each takes a token at least and is compiled once, so that only a part that is
+/// compiled over and over can exceed this.
 const MAX_OPERATIONS: usize = MAX_TOKENS;
 /// The steps that constant folding may take for one operation, and for each byte of its operands.
 const FOLD_STEPS: usize = 1_000;
@@ -295,8 +295,8 @@ fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
     })
 }
 
-/// Constant folding, with work and memory in proportion to the operands. An operation that needs more, fails or gives NaN is left
-/// to evaluation.
+/// Constant folding, with work and memory in proportion to the operands. An operation that needs more, fails
+/// or gives NaN is left to evaluation.
 fn folded(node: Node) -> Node {
     if !node.is_foldable() {
         return node;

@@ -25,7 +25,8 @@ impl<'a> Compiler<'a> {
         find(self.scope.parameters, placeholder, span.start).map(Some)
     }
 
-    /// Compiles a parameter that stands alone. A text may become a pattern, which takes as much memory as that of a literal.
+    /// Compiles a parameter that stands alone. A text may become a pattern, which takes as much memory as
+    /// that of a literal.
     pub(super) fn parameter(&self, parameter: &Parameter) -> Result<Typed> {
         if let Parameter::Str(text) = parameter
             && check_expression_length(text).is_ok()

@@ -111,7 +111,8 @@ fn key_terms<'a>(
     }
 }
 
-/// Checks that the rows of `SELECT DISTINCT` can be compared, and that equal ones have one place in the order.
+/// Checks that the rows of `SELECT DISTINCT` can be compared, and that equal ones have one place in the
+/// order.
 fn check_distinct(outputs: &[Expr], order: &[(Expr, Direction)], scope: &Scope<'_>) -> Result<()> {
     outputs.iter().try_for_each(check_key)?;
     let is_undetermined = |expr: &&Expr| {
@@ -175,7 +176,8 @@ fn select_list<'a>(
     Ok(list)
 }
 
-/// The names of the result's columns. Clients read them by name, so a repeated `x` becomes `x_1`, as in DuckDB's frames.
+/// The names of the result's columns. Clients read them by name, so a repeated `x` becomes `x_1`, as in
+/// DuckDB's frames.
 fn unique_names(list: &[(&str, Term)]) -> impl Iterator<Item = String> {
     let mut taken = BTreeSet::from_iter(list.iter().map(|(name, _)| (*name).to_owned()));
     let mut suffixes = BTreeMap::<&str, usize>::new();
@@ -199,7 +201,8 @@ fn column(name: String, expr: &Expr) -> Column {
     Column::new(name, kind).nullable()
 }
 
-/// Rewrites an expression on rows as one on groups. The error is a column that it reads outside of the keys; none for an attachment.
+/// Rewrites an expression on rows as one on groups. The error is a column that it reads outside of the keys;
+/// none for an attachment.
 fn over_groups<'s>(
     expr: &Expr,
     keys: &[Expr],

@@ -163,8 +163,8 @@ fn sum_type((term, of): &Typed, schema: Option<&Schema>) -> Type {
     }
 }
 
-/// Whether an integer is arithmetic on columns and constants of 32 bits. `CASE` and casts of conditions are left out, so that
-/// `sum(CASE ..) / count(*)` is a rate, as in DuckDB.
+/// Whether an integer is arithmetic on columns and constants of 32 bits. `CASE` and casts of conditions are
+/// left out, so that `sum(CASE ..) / count(*)` is a rate, as in DuckDB.
 fn has_32_bits(node: &Node, schema: Option<&Schema>) -> bool {
     match node {
         Node::Column(at) => schema.is_some_and(|schema| schema.columns()[*at].kind == Kind::I32),

@@ -14,8 +14,8 @@ use crate::expr::{Expr, Value, node::Node};
 
 /// A program that is being built.
 ///
-/// Registers are allocated as a stack. A lane that has jumped ahead keeps its values only in registers that are still allocated,
-/// so the first write of a new register may overwrite all lanes.
+/// Registers are allocated as a stack. A lane that has jumped ahead keeps its values only in registers that
+/// are still allocated, so the first write of a new register may overwrite all lanes.
 pub(super) struct Assembler {
     pub(super) program: Program,
     /// The first free register.
@@ -142,7 +142,8 @@ impl Assembler {
         self.assign(to, Class::of(value.scalar().kind()), operation)
     }
 
-    /// Moves the result of one branch into the register that all branches share. They have one class, unless they are null.
+    /// Moves the result of one branch into the register that all branches share. They have one class, unless
+    /// they are null.
     pub(super) fn merge(&mut self, to: &mut Register, from: Register) {
         self.assign(*to, from.class, Operation::Move(from));
         if from.class != Class::Null {

@@ -1,5 +1,5 @@
-//! The fast path of a single lane through rules. Their usual terms compare a column with a constant. Each such term becomes a range
-//! check whose two edges lead straight to the next one (jump threading).
+//! The fast path of a single lane through rules. Their usual terms compare a column with a constant. Each
+//! such term becomes a range check whose two edges lead straight to the next one (jump threading).
 
 use std::cell::Cell;
 
@@ -60,8 +60,9 @@ impl Branches {
         Branches(branches.collect())
     }
 
-    /// Runs branches from one on, for a lane without deferred faults. Returns the address at which the machine takes over: that of another
-    /// instruction, or of a branch whose column is null or missing, or whose edge exhausts the steps.
+    /// Runs branches from one on, for a lane without deferred faults. Returns the address at which the
+    /// machine takes over: that of another instruction, or of a branch whose column is null or missing, or
+    /// whose edge exhausts the steps.
     #[inline(never)]
     pub(super) fn follow(&self, first: u32, registers: &[[Cell<u64>; 3]], steps: &StepBudget) -> u32 {
         let mut branch = &self.0[first as usize];
@@ -104,7 +105,8 @@ impl Edge {
 }
 
 impl KeyRange {
-    /// The widest range around the constant of a test in which it has one result, and that result. It has the other one outside.
+    /// The widest range around the constant of a test in which it has one result, and that result. It has the
+    /// other one outside.
     fn of(test: Test) -> (Self, bool) {
         let flipped = if test.of.class == Class::Float { i64::MAX } else { 0 };
         let limit = key(test.limit, flipped);

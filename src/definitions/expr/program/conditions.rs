@@ -1,4 +1,5 @@
-//! Compiles conditions: to values of three-valued logic, or to jumps. [`missing`](crate::expr::missing) has the rules of strict code.
+//! Compiles conditions: to values of three-valued logic, or to jumps. [`missing`](crate::expr::missing) has
+//! the rules of strict code.
 
 use super::{
     assembler::Assembler,
@@ -46,7 +47,8 @@ impl Assembler {
         Some(Test { of, limit, orders: Orders::of(*op, truth) })
     }
 
-    /// The operands of `AND` or `OR`, which ends at `end`. `each` emits one, and jumps away where that decides.
+    /// The operands of `AND` or `OR`, which ends at `end`. `each` emits one, and jumps away where that
+    /// decides.
     fn any(&mut self, operands: &[Node], end: Label, mut each: impl FnMut(&mut Self, &Node, Label)) {
         for operand in operands {
             self.block(|code, next| match code.is_strict {
@@ -73,8 +75,8 @@ impl Assembler {
         to
     }
 
-    /// Evaluates operands until a lane passes `is_decided`. `take` gets the index and the value of each, and the label after it.
-    /// Strict code evaluates the remaining ones too, because they may be missing.
+    /// Evaluates operands until a lane passes `is_decided`. `take` gets the index and the value of each, and
+    /// the label after it. Strict code evaluates the remaining ones too, because they may be missing.
     pub(super) fn short_circuit(
         &mut self,
         operands: &[&Node],

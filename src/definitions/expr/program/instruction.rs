@@ -46,8 +46,8 @@ impl Class {
     }
 }
 
-/// A register, and the class of the values that it has at this point of the code. The limits on columns and on nesting keep the
-/// index small.
+/// A register, and the class of the values that it has at this point of the code. The limits on columns and
+/// on nesting keep the index small.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Register {
     pub(super) index: u16,
@@ -66,7 +66,8 @@ pub(super) enum Instruction {
     Begin(u64),
     Jump(Label),
     JumpIf(Test, Label),
-    /// A `Require` of the tested column, and a `JumpIf`. `branch` is its index among the [`Branches`](super::Branches).
+    /// A `Require` of the tested column, and a `JumpIf`. `branch` is its index among the
+    /// [`Branches`](super::Branches).
     RequireAndJumpIf {
         test: Test,
         target: Label,
@@ -216,8 +217,10 @@ pub(super) enum Catch {
     Missing,
     /// Faults of values, for `TRY`.
     Values,
-    /// Faults of values, in the lanes that pass the test: these evaluate an operand only to see whether it is missing.
+    /// Faults of values, in the lanes that pass the test: these evaluate an operand only to see whether it is
+    /// missing.
     Skipped(Test),
-    /// All but `Steps`. The fault is kept under this name, because a later operand of `AND` or `OR` may make it irrelevant.
+    /// All but `Steps`. The fault is kept under this name, because a later operand of `AND` or `OR` may make
+    /// it irrelevant.
     Defer(Label),
 }

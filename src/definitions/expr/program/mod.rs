@@ -1,9 +1,9 @@
-//! Typed programs: expressions compiled to register code that runs over a batch of rows, one instruction at a time (vectorised
-//! execution: Boncz, Zukowski and Nes, CIDR 2005).
+//! Typed programs: expressions compiled to register code that runs over a batch of rows, one instruction at a
+//! time (vectorised execution: Boncz, Zukowski and Nes, CIDR 2005).
 //!
-//! Each row of a batch is a *lane*. A program is scalar code with forward jumps, and an instruction runs once, for all lanes that
-//! reach it. So a row evaluates exactly the operations that the interpreter would: it has the same value or the same fault, and
-//! spends the same steps. A fault is a jump to a handler.
+//! Each row of a batch is a *lane*. A program is scalar code with forward jumps, and an instruction runs
+//! once, for all lanes that reach it. So a row evaluates exactly the operations that the interpreter would:
+//! it has the same value or the same fault, and spends the same steps. A fault is a jump to a handler.
 //!
 //! - `instruction`: the instruction set;
 //! - `assembler`: registers, labels and handlers; `values` and `conditions` compile trees with it;
@@ -107,8 +107,8 @@ impl Program {
         assembler.finish()
     }
 
-    /// One entry for a decision list. If rule `n` is the first that is not false, the result is `2n` if it is true, and `2n + 1`
-    /// if it fails or depends on a missing value. If all are false, `n` is their number.
+    /// One entry for a decision list. If rule `n` is the first that is not false, the result is `2n` if it is
+    /// true, and `2n + 1` if it fails or depends on a missing value. If all are false, `n` is their number.
     pub fn of_rules(schema: &Schema, rules: &[Predicate]) -> Self {
         let mut assembler = Assembler::new(schema, rules.iter().map(|rule| &rule.0), true);
         assembler.entry(|code, end| {

@@ -1,4 +1,5 @@
-//! Compiles the nodes that compute values. Each function follows its counterpart in [`eval`](crate::expr::eval).
+//! Compiles the nodes that compute values. Each function follows its counterpart in
+//! [`eval`](crate::expr::eval).
 
 use std::mem;
 

@@ -49,7 +49,8 @@ impl Demand {
         }
     }
 
-    /// Converts a value of any type. Empty text is null in the types that have no empty value, as a cell of CSV is.
+    /// Converts a value of any type. Empty text is null in the types that have no empty value, as a cell of
+    /// CSV is.
     pub(in crate::expr) fn convert<'v>(
         self,
         value: Value<'v>,
@@ -79,7 +80,8 @@ impl Demand {
     }
 }
 
-/// The canonical form of a number or its text: an integer if it is whole. `None` also for an integer beyond 64 bits.
+/// The canonical form of a number or its text: an integer if it is whole. `None` also for an integer beyond
+/// 64 bits.
 fn number(value: &Value<'_>, source: &Source<'_>) -> Result<Option<Value<'static>>, Fault> {
     let canonical = |float: f64| match float.fract() == 0.0 && float.abs() < EXACT_LIMIT {
         true => Value::Int(float as i64),

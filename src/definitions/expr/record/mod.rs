@@ -1,7 +1,8 @@
 //! Expressions over the records of a source, whose fields have no declared types.
 //!
-//! A field takes the type that its context [demands](Demand), as an unknown literal does in PostgreSQL. So an expression is
-//! type-checked once, and means the same for JSON's `100`, `100.0` and `"100"`, and for a cell of CSV.
+//! A field takes the type that its context [demands](Demand), as an unknown literal does in PostgreSQL. So an
+//! expression is type-checked once, and means the same for JSON's `100`, `100.0` and `"100"`, and for a cell
+//! of CSV.
 
 mod demand;
 mod path;
@@ -98,7 +99,8 @@ impl RecordExpr {
         self.fields.first().filter(|_| matches!(self.expr.node(), Node::Slot(_)))
     }
 
-    /// For each field, whether the expression provides for its absence: by `COALESCE`, `IS NULL`, `IS TRUE` or the like.
+    /// For each field, whether the expression provides for its absence: by `COALESCE`, `IS NULL`, `IS TRUE`
+    /// or the like.
     pub fn optional_fields(&self) -> Vec<bool> {
         let mut optional = vec![false; self.fields.len()];
         mark_optional(self.expr.node(), false, &mut optional);
@@ -138,7 +140,8 @@ impl RecordExpr {
             if !matches!(of.last(), Some(Node::Constant(Value::Str(zone))) if zone.eq_ignore_ascii_case("UTC")))
     }
 
-    /// The expression's value, given an argument for each of its fields. `None` if it depends on one that is not disclosed.
+    /// The expression's value, given an argument for each of its fields. `None` if it depends on one that is
+    /// not disclosed.
     ///
     /// # Errors
     /// Those of [`Expr::eval`], and `invalid` for a field that does not convert to the type that is demanded.

@@ -99,7 +99,8 @@ pub(in crate::expr) struct Paths {
 }
 
 impl Paths {
-    /// Replaces each path of several tokens with a quoted name, and likewise a keyword that is the whole expression.
+    /// Replaces each path of several tokens with a quoted name, and likewise a keyword that is the whole
+    /// expression.
     pub(super) fn extract(tokens: &mut Vec<TokenWithSpan>) -> Result<Self> {
         let mut paths = Paths::default();
         let is_one_name = matches!(&tokens[..], [TokenWithSpan { token: Token::Word(word), .. }]

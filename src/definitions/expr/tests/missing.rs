@@ -41,7 +41,8 @@ impl Rule {
         test(&self.1, &Source::row(RowRef::new(&self.0, &row).unwrap(), KeyRef::I64(0), &steps))
     }
 
-    /// Its result while `x` is missing and null, and `y` is missing and has a substitute. None is the fallback.
+    /// Its result while `x` is missing and null, and `y` is missing and has a substitute. None is the
+    /// fallback.
     fn without_values(&self, [a, b]: [Option<i64>; 2]) -> Option<bool> {
         self.on_row([a, b, None, Some(0)], &[2, 3], Predicate::test_rule)
     }

@@ -1,4 +1,5 @@
-//! Programs against their oracle, the interpreter: the same values, errors and steps for generated expressions and batches.
+//! Programs against their oracle, the interpreter: the same values, errors and steps for generated
+//! expressions and batches.
 
 use embergrid_base::row::Editor;
 use proptest::{prelude::*, test_runner::TestRng};

@@ -1,4 +1,5 @@
-//! The labels that a ledger keeps one by one: a sorted array, which is searched and changed without being unpacked.
+//! The labels that a ledger keeps one by one: a sorted array, which is searched and changed without being
+//! unpacked.
 //!
 //! ```text
 //! stride (2)       the length of each entry, which the longest sample decides
@@ -28,7 +29,8 @@ impl<'a> Entry<'a> {
         (self.from, self.row)
     }
 
-    /// Closed entries come first, in the order in which they are dropped. Open ones follow in the order in which they are folded.
+    /// Closed entries come first, in the order in which they are dropped. Open ones follow in the order in
+    /// which they are folded.
     fn sort_key(self) -> (i64, (i64, u64)) {
         (self.until, self.rank())
     }

@@ -1,4 +1,5 @@
-//! A multiset of hashes, with removal. A large one keeps only the hashes below a threshold: distinct sampling (Gibbons, VLDB 2001).
+//! A multiset of hashes, with removal. A large one keeps only the hashes below a threshold: distinct sampling
+//! (Gibbons, VLDB 2001).
 //!
 //! ```text
 //! threshold (8)

@@ -1,8 +1,9 @@
 //! Series of labels, whose events can be taken back (protocol rule 94).
 //!
-//! The newest labels are *entries*, each with its row and the interval in which it is true. Every read aggregates them again, so
-//! no aggregate has to subtract. Older labels are folded into *tiles*, which subtract what they can and know what they have lost.
-//! A folded label that is taken back becomes an entry again, for late rows.
+//! The newest labels are *entries*, each with its row and the interval in which it is true. Every read
+//! aggregates them again, so no aggregate has to subtract. Older labels are folded into *tiles*, which
+//! subtract what they can and know what they have lost. A folded label that is taken back becomes an entry
+//! again, for late rows.
 //!
 //! ```text
 //! first_sent (8), known_from (8)
@@ -40,7 +41,8 @@ const TILED_TOGETHER: usize = 64;
 
 /// One series of one entity.
 struct Ledger<'a> {
-    /// The earliest [`LabelChange::sent`] of its labels. A label that was sent before belongs to a window state that is gone.
+    /// The earliest [`LabelChange::sent`] of its labels. A label that was sent before belongs to a window
+    /// state that is gone.
     first_sent: i64,
     /// Reads before this time are unknown, because a label that was true until then is dropped.
     known_from: i64,

@@ -1,4 +1,5 @@
-//! Count, sum and variance of numbers, with removal. Each result knows whether removals have left it accurate.
+//! Count, sum and variance of numbers, with removal. Each result knows whether removals have left it
+//! accurate.
 
 /// A result is unknown if its relative error may be greater than this.
 const TOLERANCE: f64 = 1e-9;

@@ -71,8 +71,8 @@ fn number(label: Entry<'_>) -> Option<f64> {
 }
 
 impl<'a> Edge<'a> {
-    /// Replaces `last` if this one is later. A label that was taken back out of a tile is an entry of the same rank, which late
-    /// rows still count.
+    /// Replaces `last` if this one is later. A label that was taken back out of a tile is an entry of the
+    /// same rank, which late rows still count.
     fn offer(self, last: &mut Option<Self>) {
         if last.is_none_or(|last| (self.rank, self.sample.is_some()) > (last.rank, last.sample.is_some())) {
             *last = Some(self);

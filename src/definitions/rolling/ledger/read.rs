@@ -14,8 +14,9 @@ use crate::{
     },
 };
 
-/// Appends the features of a series at the time `at`. Those that are unknown are left out. Returns whether that is so of any
-/// because labels were folded or dropped; an erased value and an undecidable `unseen` are missing as in any other window.
+/// Appends the features of a series at the time `at`. Those that are unknown are left out. Returns whether
+/// that is so of any because labels were folded or dropped; an erased value and an undecidable `unseen` are
+/// missing as in any other window.
 #[inline(never)]
 pub(in crate::rolling) fn read<'a>(
     series: &SeriesPlan,
@@ -61,8 +62,8 @@ pub(in crate::rolling) fn read<'a>(
 }
 
 impl<'a> Ledger<'a> {
-    /// Adds the entries that began in a window and are true at the time `at`, and returns their number. It takes the newest first,
-    /// so later reversals do not change how a result is rounded.
+    /// Adds the entries that began in a window and are true at the time `at`, and returns their number. It
+    /// takes the newest first, so later reversals do not change how a result is rounded.
     fn add_entries(&self, window: Window, at: i64, kind: SeriesKind, partial: &mut Partial<'a>) -> usize {
         let entries = self.entries;
         let upto = |time: i64| entries.partition_point(|entry| (entry.until, entry.from) <= (OPEN, time));

@@ -119,7 +119,8 @@ fn naive(aggregate: &str, xs: &[f64]) -> Option<f64> {
     }
 }
 
-/// Labels and reversals: the index of a label to take back, a delay in ticks, and a value, of which 0 is null.
+/// Labels and reversals: the index of a label to take back, a delay in ticks, and a value, of which 0 is
+/// null.
 fn steps(
     count: std::ops::Range<usize>,
 ) -> impl Strategy<Value = Vec<(Option<prop::sample::Index>, i64, u8)>> {

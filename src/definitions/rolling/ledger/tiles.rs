@@ -1,7 +1,7 @@
 //! The folded labels of a ledger, oldest first.
 //!
-//! Tiles never overlap, and a true label within the span of a tile is either an entry or in that tile. So the time of a label says
-//! which tile to subtract it from.
+//! Tiles never overlap, and a true label within the span of a tile is either an entry or in that tile. So the
+//! time of a label says which tile to subtract it from.
 //!
 //! ```text
 //! for each tile   first (8), last (8), labels (8), a partial aggregate behind its length (LEB128)

@@ -128,7 +128,8 @@ fn is_close(a: Option<f64>, b: Option<f64>) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Times are quarters of an hour, so that many are equal or lie on an edge. Large values would ruin a sum of squares.
+    /// Times are quarters of an hour, so that many are equal or lie on an edge. Large values would ruin a sum
+    /// of squares.
     #[test]
     fn windows_of_few_events_are_exact(
         events in prop::collection::vec((prop_oneof![9 => -6..6i64, 1 => -9_000..9_000i64], prop::option::weighted(0.9, 0..6)), 1..64),
@@ -157,7 +158,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// With a window of 590 hours, times take 4 bytes under the shorter latenesses and 5 under the longer ones.
+    /// With a window of 590 hours, times take 4 bytes under the shorter latenesses and 5 under the longer
+    /// ones.
     #[test]
     fn features_are_exact_or_null_while_the_lateness_changes(
         events in prop::collection::vec((-30..30i64, 0..6, prop::option::weighted(0.2, 0..12i64)), 1..64),

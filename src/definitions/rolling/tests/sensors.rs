@@ -117,7 +117,8 @@ fn reading(i: i64) -> Option<f64> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Times are quarters of an hour, so that many are equal, too late, or lie on an edge. The longer window has times of 5 bytes.
+    /// Times are quarters of an hour, so that many are equal, too late, or lie on an edge. The longer window
+    /// has times of 5 bytes.
     #[test]
     fn windows_of_few_events_are_exact(
         events in prop::collection::vec((-6..6i64, prop::option::weighted(0.8, 0..9)), 1..KEEP + 32),

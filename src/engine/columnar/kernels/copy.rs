@@ -1,4 +1,5 @@
-//! Materialising operands: terms become contiguous columns of one precision, by fills, conversions and copies.
+//! Materialising operands: terms become contiguous columns of one precision, by fills, conversions and
+//! copies.
 
 use foldhash::HashSet;
 use pulp::bytemuck::{Pod, cast_slice_mut};

@@ -1,4 +1,5 @@
-//! Reductions along an axis, and the normalisations that are built from them. Sums are accumulated in `f64`, as in the plan.
+//! Reductions along an axis, and the normalisations that are built from them. Sums are accumulated in `f64`,
+//! as in the plan.
 
 use super::elementwise::{max, min};
 use super::lines::{LineKernel, Strip, lanewise};

@@ -145,7 +145,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The batch axis, if any, after broadcasting; none if broadcasting would mix rows or fail for some batch size.
+/// The batch axis, if any, after broadcasting; none if broadcasting would mix rows or fail for some batch
+/// size.
 pub(super) fn broadcast_batch(
     operands: &[(&[usize], Option<BatchAxis>)],
     wide: &[usize],

@@ -1,8 +1,8 @@
 //! Lowering: the graph is evaluated symbolically, for one row.
 //!
-//! Each node is first *probed*: the plan's kernel runs on a sample row, which validates the node and gives the shapes of its
-//! results. A lowering rule then has two duties: to prove that the node keeps rows apart for every batch size, by following
-//! the [batch axis](BatchAxis), and to emit its instructions.
+//! Each node is first *probed*: the plan's kernel runs on a sample row, which validates the node and gives
+//! the shapes of its results. A lowering rule then has two duties: to prove that the node keeps rows apart
+//! for every batch size, by following the [batch axis](BatchAxis), and to emit its instructions.
 
 mod call;
 pub(crate) mod elementwise;
@@ -194,7 +194,8 @@ fn row_shape(port: &Port) -> Option<(Vec<usize>, usize)> {
     Some((shape, width))
 }
 
-/// The symbol for the result of a rule. Parts of a shape that do not depend on the batch size become constants.
+/// The symbol for the result of a rule. Parts of a shape that do not depend on the batch size become
+/// constants.
 fn result(terms: Vec<Term>, shape: Vec<usize>, dtype: DType, batch: Option<BatchAxis>) -> Option<Symbol> {
     let is_supported =
         matches!(dtype, DType::F32 | DType::F64 | DType::I64 | DType::I32 | DType::Bool | DType::Str);

@@ -1,7 +1,7 @@
 //! [`Device`] for any burn backend: the only code of the engine that is generic over one.
 //!
-//! Provided methods of burn's traits are compiled into this crate. Sorting is not used for that reason among others: it would
-//! be instantiated for 96 pairs of element and index types.
+//! Provided methods of burn's traits are compiled into this crate. Sorting is not used for that reason among
+//! others: it would be instantiated for 96 pairs of element and index types.
 
 mod layer;
 mod math;

@@ -1,4 +1,5 @@
-//! Restores Gelu and LayerNormalization, which exporters spell out in arithmetic for operator sets before 20 and 17.
+//! Restores Gelu and LayerNormalization, which exporters spell out in arithmetic for operator sets before 20
+//! and 17.
 //!
 //! Only the last node of a pattern is replaced. The others become dead, unless something else reads them.
 

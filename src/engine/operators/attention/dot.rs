@@ -126,7 +126,8 @@ pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal
     attention.kernel(spec)
 }
 
-/// FlexAttention, which has no masks. The subgraphs that modify its scores and probabilities are not supported.
+/// FlexAttention, which has no masks. The subgraphs that modify its scores and probabilities are not
+/// supported.
 pub(in crate::operators) fn flex(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if let Some(graph) = ["score_mod", "prob_mod"].into_iter().find(|name| spec.has_attribute(name)) {
         return Err(Refusal::unsupported(format!("attribute `{graph}`")));

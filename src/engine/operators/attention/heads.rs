@@ -16,7 +16,8 @@ pub(super) struct Heads<T> {
 }
 
 impl<T: Float> Heads<T> {
-    /// Copies a tensor of shape `[batch, heads, length, size]`, or `[batch, length, heads * size]` if `heads` is given.
+    /// Copies a tensor of shape `[batch, heads, length, size]`, or `[batch, length, heads * size]` if `heads`
+    /// is given.
     pub(super) fn new(shape: &[usize], data: &[T], heads: Option<usize>) -> Result<Self, Reason> {
         match (shape, heads) {
             (&[batch, heads, length, size], _) => {

@@ -1,4 +1,5 @@
-//! LinearAttention: each step updates a state matrix that maps keys to values, and each query reads that state.
+//! LinearAttention: each step updates a state matrix that maps keys to values, and each query reads that
+//! state.
 
 use smallvec::{SmallVec, smallvec};
 

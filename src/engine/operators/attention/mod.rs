@@ -1,5 +1,5 @@
-//! Attention, FlexAttention, LinearAttention and RotaryEmbedding. The matrix products of dot-product attention run on
-//! burn; scaling, masking and softmax between them run on the host.
+//! Attention, FlexAttention, LinearAttention and RotaryEmbedding. The matrix products of dot-product
+//! attention run on burn; scaling, masking and softmax between them run on the host.
 
 pub(super) mod dot;
 mod heads;

@@ -1,4 +1,5 @@
-//! CausalConvWithState: a depthwise causal 1-D convolution that outputs its last inputs as the state for the next call.
+//! CausalConvWithState: a depthwise causal 1-D convolution that outputs its last inputs as the state for the
+//! next call.
 
 use smallvec::{SmallVec, smallvec};
 

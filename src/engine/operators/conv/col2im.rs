@@ -1,7 +1,8 @@
 //! The native kernel for ConvTranspose: a matrix product, followed by col2im.
 //!
-//! The input of a group, `[channels, positions]`, is packed into panels and multiplied by the transposed weights. Each row
-//! of the product belongs to one output channel and one kernel element, and is added to that channel at the element's offset.
+//! The input of a group, `[channels, positions]`, is packed into panels and multiplied by the transposed
+//! weights. Each row of the product belongs to one output channel and one kernel element, and is added to
+//! that channel at the element's offset.
 
 use super::{
     super::{
@@ -16,8 +17,8 @@ use crate::{budget, plan::Reason};
 /// The maximum number of rows of the product that are computed at a time.
 const ROWS: usize = 24;
 
-/// Applies the adjoint of the convolution `shapes` to `input`, which has the shape of that convolution's output. Neither
-/// may be empty. Fails if the temporaries exceed the memory budget.
+/// Applies the adjoint of the convolution `shapes` to `input`, which has the shape of that convolution's
+/// output. Neither may be empty. Fails if the temporaries exceed the memory budget.
 pub(super) fn convolve<T: Packed>(
     shapes: &Shapes,
     input: &[T],

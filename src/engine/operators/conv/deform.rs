@@ -47,8 +47,8 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     })
 }
 
-/// Checks the shapes of `offset`, `B` and `mask`. Returns the element count of the im2col matrix, which burn allocates
-/// at once.
+/// Checks the shapes of `offset`, `B` and `mask`. Returns the element count of the im2col matrix, which burn
+/// allocates at once.
 fn check(
     args: &Args<'_, '_>,
     shapes: &Shapes,

@@ -1,9 +1,9 @@
-//! An input layout in which every kernel element is at a constant offset from the window's origin, and consecutive
-//! window positions are adjacent in memory. A convolution with any padding, stride and dilation then becomes a sum of
-//! contiguous runs.
+//! An input layout in which every kernel element is at a constant offset from the window's origin, and
+//! consecutive window positions are adjacent in memory. A convolution with any padding, stride and dilation
+//! then becomes a sum of contiguous runs.
 //!
-//! Padding is stored as zeros. An axis with stride `s` is split into `s` tracks, each holding every `s`-th element (a
-//! polyphase decomposition).
+//! Padding is stored as zeros. An axis with stride `s` is split into `s` tracks, each holding every `s`-th
+//! element (a polyphase decomposition).
 
 use super::super::sliding::Axis;
 
@@ -71,7 +71,8 @@ impl Frame {
             track.leap = channel;
             channel *= track.stride;
         }
-        // An odd number of cache lines, so that channels do not map to the same cache sets and evict each other.
+        // An odd number of cache lines, so that channels do not map to the same cache sets and evict each
+        // other.
         let channel = channel.next_multiple_of(LINE) | LINE;
         let taps = combined(&tracks, |axis| (0, axis.dilation, axis.kernel));
         let [planes, rows, _] = tracks;
@@ -79,7 +80,8 @@ impl Frame {
         Frame { tracks, channel, taps, rows }
     }
 
-    /// The buffer length needed to read `channels` channels at the given number of consecutive window positions.
+    /// The buffer length needed to read `channels` channels at the given number of consecutive window
+    /// positions.
     pub(super) fn extent(&self, channels: usize, positions: usize) -> usize {
         channels * self.channel + self.taps.iter().max().unwrap_or(&0) + positions
     }
@@ -115,8 +117,8 @@ fn copy_strided<T: Copy>(from: &[T], stride: usize, to: &mut [T]) {
     to.iter_mut().zip(steps).for_each(|(to, step)| *to = step[0]);
 }
 
-/// The offsets of a grid of elements, in row-major order. `listed` returns `(first, step, count)` for each axis,
-/// counted from the start of the padding.
+/// The offsets of a grid of elements, in row-major order. `listed` returns `(first, step, count)` for each
+/// axis, counted from the start of the padding.
 fn combined<const N: usize>(
     tracks: &[Track; N],
     listed: impl Fn(&Axis) -> (usize, usize, usize),

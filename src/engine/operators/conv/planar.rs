@@ -1,7 +1,7 @@
 //! The kernel for depthwise and narrow-group Conv, and for `f64`.
 //!
-//! It computes one output plane at a time and vectorises over window positions, so it needs no packed weights and
-//! uses all lanes even if a group has a single filter.
+//! It computes one output plane at a time and vectorises over window positions, so it needs no packed weights
+//! and uses all lanes even if a group has a single filter.
 
 use super::{
     super::{float::Float, sliding::volume},

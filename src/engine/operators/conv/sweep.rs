@@ -1,8 +1,8 @@
 //! The SIMD kernel for Conv with packed filters.
 //!
-//! The accumulators of a block of filters at several positions stay in registers while the weights stream by, and there
-//! is no im2col copy: Georganas et al., "Anatomy of high-performance deep learning convolutions on SIMD architectures"
-//! (SC 2018). It uses the widest vectors that the CPU supports.
+//! The accumulators of a block of filters at several positions stay in registers while the weights stream by,
+//! and there is no im2col copy: Georganas et al., "Anatomy of high-performance deep learning convolutions on
+//! SIMD architectures" (SC 2018). It uses the widest vectors that the CPU supports.
 
 use aligned_vec::avec;
 use pulp::{Simd, WithSimd, bytemuck};
@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{prefetch::Prefetch, transpose::transpose};
 
-/// Accumulator vectors: enough to hide the latency of multiply-add, while leaving registers for weights and input.
+/// Accumulator vectors: enough to hide the latency of multiply-add, while leaving registers for weights and
+/// input.
 const SUMS: usize = 12;
 /// The positions of a wide block's tile on a CPU with 32 registers, which loads each weight less often.
 const MANY: usize = 14;

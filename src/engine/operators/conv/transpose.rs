@@ -118,8 +118,8 @@ impl Transposed {
         Ok(result)
     }
 
-    /// Checks the arguments and charges the budget. Returns the convolution whose adjoint this is: its input is this
-    /// operator's output, and its padding is what this operator crops.
+    /// Checks the arguments and charges the budget. Returns the convolution whose adjoint this is: its input
+    /// is this operator's output, and its padding is what this operator crops.
     fn shapes(&self, args: &Args<'_, '_>, limit: usize) -> Result<Shapes, Reason> {
         let input = args.shape(0)?;
         let filters = args.shape(1)?;

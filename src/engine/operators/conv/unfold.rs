@@ -1,7 +1,8 @@
 //! Conv as a matrix product of the filters and the unfolded input (im2col), for the backend `ndarray`.
 //!
-//! burn-ndarray's own convolution makes two array views for each weight and row of the output, and is optimised for size in the
-//! profile `release`. Its matrix products are those of the crate `matrixmultiply`, which is optimised for speed.
+//! burn-ndarray's own convolution makes two array views for each weight and row of the output, and is
+//! optimised for size in the profile `release`. Its matrix products are those of the crate `matrixmultiply`,
+//! which is optimised for speed.
 
 use super::{
     super::{
@@ -25,7 +26,8 @@ fn shape(shapes: &Shapes) -> [usize; 4] {
     [shapes.batch, shapes.groups, window, volume(&shapes.axes, |axis| axis.out)]
 }
 
-/// Whether enough filters share the unfolded input, and there is memory for it and for the copies of an output of this shape.
+/// Whether enough filters share the unfolded input, and there is memory for it and for the copies of an
+/// output of this shape.
 pub(super) fn suits(shapes: &Shapes, input: &DeviceTensor, output: &[usize]) -> bool {
     let unfolded = shape(shapes).into_iter().fold(1, usize::saturating_mul);
     let elements = unfolded.saturating_add(input.len() + 4 * output.iter().product::<usize>());

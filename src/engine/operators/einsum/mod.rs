@@ -69,7 +69,8 @@ fn evaluate<T: Number + Element>(
     Ok(Tensor { shape, data: T::data(data) })
 }
 
-/// Numbers the labels of an equation, those of the result first. Returns the labels of each tensor, and the size of each label.
+/// Numbers the labels of an equation, those of the result first. Returns the labels of each tensor, and the
+/// size of each label.
 pub(crate) fn einsum_labels(equation: &str, shapes: &[&[usize]]) -> Option<(Vec<Vec<usize>>, Vec<usize>)> {
     let labels = Equation::parse(equation, shapes.len()).ok()?.labels(shapes).ok()?;
     let summed = labels.sizes.keys().filter(|label| !labels.output.contains(label));

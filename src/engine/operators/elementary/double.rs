@@ -1,5 +1,5 @@
-//! Elementary functions of `f64`, and the `f32` functions that are computed in `f64`. The polynomials are Taylor
-//! series.
+//! Elementary functions of `f64`, and the `f32` functions that are computed in `f64`. The polynomials are
+//! Taylor series.
 
 use std::f64::consts::{FRAC_1_PI, FRAC_1_SQRT_2, LOG2_E};
 

@@ -1,10 +1,10 @@
 //! Vectorized elementary functions of `f32`: Exp, Log, Tanh, Sigmoid, Erf and the activations built on them.
 //!
-//! Most share one exponential. With `x = n * ln 2 + r` for an integer `n`, `exp(x) = 2^n * exp(r)`, and `r` is small
-//! enough for a short polynomial. The range reduction subtracts `n * ln 2` in two parts, the first of which is exact
-//! (Cody and Waite, "Software Manual for the Elementary Functions", 1980). The polynomial approximates `exp(r) - 1`,
-//! which stays accurate near zero, as tanh requires. Its coefficients are a minimax fit (Remez exchange) with an error
-//! of 0.12 ULP. The tests state each function's error bound.
+//! Most share one exponential. With `x = n * ln 2 + r` for an integer `n`, `exp(x) = 2^n * exp(r)`, and `r`
+//! is small enough for a short polynomial. The range reduction subtracts `n * ln 2` in two parts, the first
+//! of which is exact (Cody and Waite, "Software Manual for the Elementary Functions", 1980). The polynomial
+//! approximates `exp(r) - 1`, which stays accurate near zero, as tanh requires. Its coefficients are a
+//! minimax fit (Remez exchange) with an error of 0.12 ULP. The tests state each function's error bound.
 
 pub(super) mod double;
 
@@ -15,15 +15,16 @@ use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 /// A vector of `f32`.
 type F32s<S> = <S as Simd>::f32s;
 
-/// `1.5 * 2^23`. Adding and then subtracting it rounds to the nearest integer, because the sum has no fraction bits.
-/// The low bits of the sum hold that integer.
+/// `1.5 * 2^23`. Adding and then subtracting it rounds to the nearest integer, because the sum has no
+/// fraction bits. The low bits of the sum hold that integer.
 const ROUNDER: f32 = 12_582_912.0;
 /// `ln 2` in two parts. Products of the first with integers of up to 14 bits are exact.
 const LN_2: (f32, f32) = (0.693_359_4, -2.121_944_4e-4);
 /// Coefficients of `(exp(r) - 1 - r) / r^2` for `|r| <= ln 2 / 2`, from the highest power down.
 const POWERS: [f32; 5] = [1.394_759_9e-3, 8.367_247e-3, 4.166_626_6e-2, 0.166_665_38, 0.5];
 
-/// Returns `low.1` where `x < low.0`, `high.1` where `x > high.0`, and `value` elsewhere, including where `x` is NaN.
+/// Returns `low.1` where `x < low.0`, `high.1` where `x > high.0`, and `value` elsewhere, including where `x`
+/// is NaN.
 #[inline(always)]
 fn beyond<S: Simd>(simd: S, x: F32s<S>, value: F32s<S>, low: (f32, f32), high: (f32, f32)) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
@@ -108,7 +109,8 @@ fn exp_m1<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     simd.mul_add_e_f32s(power, rest, simd.sub_f32s(power, simd.splat_f32s(1.0)))
 }
 
-/// `n * ln 2 + ln(1 + f)` for `1 + f` within a factor of `sqrt 2` of one, by the series of `2 atanh(f / (2 + f))`.
+/// `n * ln 2 + ln(1 + f)` for `1 + f` within a factor of `sqrt 2` of one, by the series of
+/// `2 atanh(f / (2 + f))`.
 #[inline(always)]
 fn ln_of_parts<S: Simd>(simd: S, n: F32s<S>, f: F32s<S>) -> F32s<S> {
     let s = simd.div_f32s(f, simd.add_f32s(f, simd.splat_f32s(2.0)));
@@ -230,7 +232,8 @@ pub(super) enum Elementary {
     GeluTanh,
     Softplus,
     Mish,
-    /// `above * x` for positive numbers, else `below * (exp(x / width) - 1)`: ELU, SELU and CELU. The width is positive.
+    /// `above * x` for positive numbers, else `below * (exp(x / width) - 1)`: ELU, SELU and CELU. The width
+    /// is positive.
     Elu {
         above: f32,
         below: f32,
@@ -278,16 +281,16 @@ impl WithSimd for Apply<'_> {
     }
 }
 
-/// Applies `1 / (1 + exp(-x))` in place, computing in `f64` and rounding once: users may compare the last digits of a
-/// probability with those from the library that trained the model.
+/// Applies `1 / (1 + exp(-x))` in place, computing in `f64` and rounding once: users may compare the last
+/// digits of a probability with those from the library that trained the model.
 pub(super) fn probabilities(scores: &mut [f32]) {
     vectorized!(for score in scores {
         *score = (1.0 / (1.0 + exp_in_64(-f64::from(*score)))) as f32;
     });
 }
 
-/// `exp(x)` to a relative error of `1e-11`, by a Taylor polynomial that the compiler can vectorize. Clamps `x` to a
-/// range beyond which `f32` results are zero or infinite anyway.
+/// `exp(x)` to a relative error of `1e-11`, by a Taylor polynomial that the compiler can vectorize. Clamps
+/// `x` to a range beyond which `f32` results are zero or infinite anyway.
 #[inline(always)]
 fn exp_in_64(x: f64) -> f64 {
     use double::ROUNDER;
@@ -305,8 +308,8 @@ fn exp_in_64(x: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// The largest error of `function` in ULPs, over all magnitudes of either sign. For subnormal results the unit is
-    /// the smallest normal number.
+    /// The largest error of `function` in ULPs, over all magnitudes of either sign. For subnormal results the
+    /// unit is the smallest normal number.
     fn error(function: impl Fn(&mut [f32]), exact: impl Fn(f64) -> f64) -> f64 {
         let inputs = (0..=u32::MAX).step_by(9_973).map(f32::from_bits).filter(|x| !x.is_nan());
         let inputs: Vec<f32> = inputs.collect();
@@ -369,7 +372,8 @@ mod tests {
         assert!(errors.iter().all(|error| *error <= 4.0), "{errors:?}");
     }
 
-    /// `1 + erf` cancels for negative numbers, as in the operator's definition: the error is relative to the input.
+    /// `1 + erf` cancels for negative numbers, as in the operator's definition: the error is relative to the
+    /// input.
     #[test]
     fn gelu_is_within_two_units_in_the_last_place_of_its_input() {
         for x in (-2_000..2_000).map(|at| f64::from(at) / 128.0) {

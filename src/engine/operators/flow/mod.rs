@@ -1,5 +1,5 @@
-//! Control flow: If, Loop and Scan. Each subgraph is compiled to its own routine, which the node's kernel executes with
-//! separate slots.
+//! Control flow: If, Loop and Scan. Each subgraph is compiled to its own routine, which the node's kernel
+//! executes with separate slots.
 
 pub(super) mod branch;
 pub(super) mod repeat;

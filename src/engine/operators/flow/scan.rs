@@ -1,4 +1,5 @@
-//! Scan: runs `body` on each slice of the scan inputs along an axis, carrying state variables between iterations.
+//! Scan: runs `body` on each slice of the scan inputs along an axis, carrying state variables between
+//! iterations.
 
 use smallvec::SmallVec;
 

@@ -1,5 +1,6 @@
-//! Decodes JPEG and PNG files to the pixels of Pillow's `Image.open(file).convert("RGB")`: alpha, colour profiles and the EXIF
-//! orientation are ignored. The header's size is checked and charged to the budget before any pixel is decoded.
+//! Decodes JPEG and PNG files to the pixels of Pillow's `Image.open(file).convert("RGB")`: alpha, colour
+//! profiles and the EXIF orientation are ignored. The header's size is checked and charged to the budget
+//! before any pixel is decoded.
 
 use std::{fmt::Display, io::Cursor};
 
@@ -52,7 +53,8 @@ fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
         .set_max_height(MAX_SIDE)
         .jpeg_set_out_colorspace(ColorSpace::RGB);
     let mut decoder = JpegDecoder::new_with_options(ZCursor::new(file), options);
-    // Some cameras write stray bytes between the headers. But a lenient scan would fill in the missing part of a truncated file.
+    // Some cameras write stray bytes between the headers. But a lenient scan would fill in the missing part
+    // of a truncated file.
     decoder.decode_headers().map_err(damaged)?;
     decoder.set_options(options.set_strict_mode(true));
     let (width, height) = decoder.dimensions().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! `DecodeImage`: the JPEG or PNG file of one row as normalised planes `f32 [1, 3, height, width]`, as Pillow and torchvision
-//! compute them.
+//! `DecodeImage`: the JPEG or PNG file of one row as normalised planes `f32 [1, 3, height, width]`, as Pillow
+//! and torchvision compute them.
 
 mod decode;
 mod resample;

@@ -1,5 +1,5 @@
-//! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and a vertical convolution with fixed-point
-//! weights, each rounded to 8 bits.
+//! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and a vertical convolution
+//! with fixed-point weights, each rounded to 8 bits.
 //!
 //! Only the pixels of the crop are computed, so a long strip costs no more than a square.
 
@@ -8,7 +8,8 @@ use std::ops::Range;
 use super::decode::Rgb;
 use crate::{budget, plan::Reason, processing::Interpolation};
 
-/// The fraction bits of a weight. They leave 8 bits for a sample, and 2 for the overshoot of the cubic filter.
+/// The fraction bits of a weight. They leave 8 bits for a sample, and 2 for the overshoot of the cubic
+/// filter.
 const FRACTION_BITS: u32 = 22;
 /// The initial value of a sum, which makes the final shift round to nearest.
 const HALF: i32 = 1 << (FRACTION_BITS - 1);
@@ -141,7 +142,8 @@ fn radius(filter: Interpolation) -> f64 {
     }
 }
 
-/// The cubic is that of Keys, "Cubic convolution interpolation for digital image processing" (1981), with a = -0.5.
+/// The cubic is that of Keys, "Cubic convolution interpolation for digital image processing" (1981), with a =
+/// -0.5.
 fn weight(filter: Interpolation, distance: f64) -> f64 {
     match (filter, distance.abs()) {
         (Interpolation::Bilinear, x @ ..1.0) => 1.0 - x,

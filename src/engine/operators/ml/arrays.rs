@@ -1,5 +1,5 @@
-//! Parses the attributes of TreeEnsemble (opset 5), which has separate arrays for splits and leaves, and splits on set
-//! membership.
+//! Parses the attributes of TreeEnsemble (opset 5), which has separate arrays for splits and leaves, and
+//! splits on set membership.
 
 use super::{
     super::super::{
@@ -242,8 +242,8 @@ impl Test {
         Node::Split { feature, threshold, mode, on_true, on_false, missing_true }
     }
 
-    /// Expands a membership test into a binary search rooted at the given node. NaN follows the upper halves to the
-    /// last member, whose node applies `missing_true`.
+    /// Expands a membership test into a binary search rooted at the given node. NaN follows the upper halves
+    /// to the last member, whose node applies `missing_true`.
     fn find(self, members: &[f64], position: u32, nodes: &mut Vec<Node>) -> Result<(), Refusal> {
         nodes[position as usize] = match members {
             [] => self.compare(Mode::Eq, f64::NAN),

@@ -48,7 +48,8 @@ pub(in crate::operators) fn vectorizer_types(spec: &Spec<'_>) -> Result<Vec<DTyp
     Ok(vec![DType::F32])
 }
 
-/// FeatureVectorizer: concatenates the inputs, each truncated or zero-padded to its width in `inputdimensions`.
+/// FeatureVectorizer: concatenates the inputs, each truncated or zero-padded to its width in
+/// `inputdimensions`.
 pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Some(widths) = spec.ints("inputdimensions")? else {
         return Err(Refusal::invalid("attribute `inputdimensions` is missing"));

@@ -1,5 +1,6 @@
-//! Class probabilities for SVMClassifier from pairwise ones: the second method of Wu, Lin and Weng, "Probability
-//! Estimates for Multi-class Classification by Pairwise Coupling" (2004), with libsvm's tolerance and iteration limit.
+//! Class probabilities for SVMClassifier from pairwise ones: the second method of Wu, Lin and Weng,
+//! "Probability Estimates for Multi-class Classification by Pairwise Coupling" (2004), with libsvm's
+//! tolerance and iteration limit.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -27,7 +28,8 @@ impl Platt {
     }
 }
 
-/// Returns each class's probability. `first(i, j)` is the probability of class `i` against class `j`, for `i < j`.
+/// Returns each class's probability. `first(i, j)` is the probability of class `i` against class `j`, for
+/// `i < j`.
 pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Numbers {
     let against = |i: usize, j: usize| if i < j { first(i, j) } else { 1.0 - first(j, i) };
     let mut numbers: Numbers = smallvec![0.0; classes * (classes + 1)];

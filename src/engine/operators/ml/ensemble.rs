@@ -96,7 +96,8 @@ impl Positions {
     }
 }
 
-/// Returns the leaf weights of each tree, sorted by node index. `of` is the attribute prefix, `target` or `class`.
+/// Returns the leaf weights of each tree, sorted by node index. `of` is the attribute prefix, `target` or
+/// `class`.
 fn weights(
     spec: &Spec<'_>,
     of: &str,

@@ -1,4 +1,5 @@
-//! ZipMap, CastMap and DictVectorizer. Maps are unsupported; these entries exist so that the error can suggest a fix.
+//! ZipMap, CastMap and DictVectorizer. Maps are unsupported; these entries exist so that the error can
+//! suggest a fix.
 
 use super::{
     super::super::{DType, plan::Kernel},

@@ -1,4 +1,5 @@
-//! LinearRegressor and LinearClassifier. They accumulate in `f64`, because a score near zero decides between classes.
+//! LinearRegressor and LinearClassifier. They accumulate in `f64`, because a score near zero decides between
+//! classes.
 
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 use smallvec::smallvec;
@@ -134,7 +135,8 @@ impl Linear {
             }
             let last = match self.features.checked_sub(S::F64_LANES) {
                 Some(from) if !last.is_empty() => {
-                    // Cover the tail with a vector that ends at the row's end, masking the lanes already summed.
+                    // Cover the tail with a vector that ends at the row's end, masking the lanes already
+                    // summed.
                     let before = (S::F64_LANES - last.len()) as u64;
                     let is_new = simd.mask_between_m64s(before, S::F64_LANES as u64).mask();
                     let weights = widened(simd, &weights[from..]);

@@ -1,4 +1,5 @@
-//! The kernel functions of SVMRegressor and SVMClassifier, which measure a row's similarity to each support vector.
+//! The kernel functions of SVMRegressor and SVMClassifier, which measure a row's similarity to each support
+//! vector.
 
 use super::{Refusal, Spec, wide};
 use crate::columnar::{Binary, Math, Metric, Term};

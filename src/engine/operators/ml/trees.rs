@@ -49,9 +49,9 @@ pub(in crate::operators) fn ensemble_types(spec: &Spec<'_>) -> Result<Vec<DType>
 enum Trees {
     F32(Arc<Forest<f32>>),
     F64(Arc<Forest<f64>>),
-    /// `f32` thresholds with `f64` features, which are rounded to `f32` before the comparison. Such thresholds were
-    /// chosen for `f32` features (scikit-learn's trees use no others), so an unrounded value close to one could take
-    /// the wrong branch.
+    /// `f32` thresholds with `f64` features, which are rounded to `f32` before the comparison. Such
+    /// thresholds were chosen for `f32` features (scikit-learn's trees use no others), so an unrounded value
+    /// close to one could take the wrong branch.
     Rounding(Arc<Forest<f64>>),
 }
 
@@ -200,8 +200,9 @@ enum Scores {
     PerClass,
     /// The probability of the second of two classes: no weight is negative, and the sum is not transformed.
     Probability,
-    /// A margin that is positive for the second of two classes. With LOGISTIC the threshold is 0 (probability 0.5) even
-    /// if no weight is negative, as in the libraries that train such models. ONNX Runtime uses 0.5 in that case.
+    /// A margin that is positive for the second of two classes. With LOGISTIC the threshold is 0 (probability
+    /// 0.5) even if no weight is negative, as in the libraries that train such models. ONNX Runtime uses 0.5
+    /// in that case.
     Margin,
 }
 

@@ -1,4 +1,5 @@
-//! BatchNormalization: normalizes each channel with the given statistics or, in training mode, with those of the batch.
+//! BatchNormalization: normalizes each channel with the given statistics or, in training mode, with those of
+//! the batch.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -15,8 +16,8 @@ use super::{
     sum,
 };
 
-/// Rejects the implicit training modes: before opset 7 unless `is_test` is set, and before opset 14 if the statistics
-/// outputs are used.
+/// Rejects the implicit training modes: before opset 7 unless `is_test` is set, and before opset 14 if the
+/// statistics outputs are used.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let trains = spec.flag("training_mode", false)?;
     let old = spec.version() < 14;

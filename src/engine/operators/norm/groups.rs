@@ -1,4 +1,5 @@
-//! InstanceNormalization and GroupNormalization: normalize each instance per channel or per group of channels.
+//! InstanceNormalization and GroupNormalization: normalize each instance per channel or per group of
+//! channels.
 
 use super::{
     super::{

@@ -1,4 +1,5 @@
-//! LRN: local response normalization, which divides each element by a sum of squares over neighbouring channels.
+//! LRN: local response normalization, which divides each element by a sum of squares over neighbouring
+//! channels.
 
 use super::super::{
     super::{

@@ -48,8 +48,9 @@ struct Moments<T> {
 }
 
 impl<T: Float> Moments<T> {
-    /// Computes the moments in one pass. Shifting the data by its first element keeps a large mean from cancelling the
-    /// digits of the variance (Chan, Golub and LeVeque, "Algorithms for computing the sample variance", 1983).
+    /// Computes the moments in one pass. Shifting the data by its first element keeps a large mean from
+    /// cancelling the digits of the variance (Chan, Golub and LeVeque, "Algorithms for computing the sample
+    /// variance", 1983).
     #[inline(always)]
     fn of(row: &[T], epsilon: f64) -> Moments<T> {
         let first = row.first().map_or(0.0, |&first| first.into());

@@ -15,7 +15,8 @@ use super::{
     sum,
 };
 
-/// The output has the type of `scale`. Rejects all-`f16` inputs, which leaves them to the generic widening to `f32`.
+/// The output has the type of `scale`. Rejects all-`f16` inputs, which leaves them to the generic widening to
+/// `f32`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     check_stash(spec)?;
     for dtype in [spec.dtype(0)?, spec.dtype(1)?] {

@@ -1,8 +1,9 @@
 //! Operators in terms of burn's primitives, for the backends `ndarray` and `wgpu`.
 //!
-//! Each function here builds the burn kernel of a node, or returns `None` for attributes with which burn's result is not the
-//! one that ONNX defines; the [table](super::table) lists those cases. Shapes, axes and indices are validated on the host by the
-//! same functions as for native kernels, because burn panics on invalid ones.
+//! Each function here builds the burn kernel of a node, or returns `None` for attributes with which burn's
+//! result is not the one that ONNX defines; the [table](super::table) lists those cases. Shapes, axes and
+//! indices are validated on the host by the same functions as for native kernels, because burn panics on
+//! invalid ones.
 
 pub(super) mod activation;
 pub(super) mod elementwise;

@@ -123,7 +123,8 @@ pub(in crate::operators) fn move_blocks(spec: &Spec<'_>) -> Built {
     })
 }
 
-/// Composed of other primitives, because burn's own padding takes its constant as `f32` and does not wrap or crop.
+/// Composed of other primitives, because burn's own padding takes its constant as `f32` and does not wrap or
+/// crop.
 pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
     let mode = pad::mode(spec)?;
     let limits = *spec.limits();

@@ -1,4 +1,5 @@
-//! Pooling. The input is padded explicitly: burn's padding is symmetric, and its `ceil_mode` is not that of ONNX.
+//! Pooling. The input is padded explicitly: burn's padding is symmetric, and its `ceil_mode` is not that of
+//! ONNX.
 
 use super::{Built, Computed, map, movement::pad_axis};
 use crate::{

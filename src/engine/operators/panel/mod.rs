@@ -1,9 +1,9 @@
 //! Matrix multiplication by constant weights, which are packed into column panels at load.
 //!
-//! A panel's accumulators stay in registers while its weights stream by, so each weight is loaded once for several rows
-//! and only the result is stored. This is the inner kernel of Goto and van de Geijn, "Anatomy of high-performance
-//! matrix multiplication" (ACM TOMS 34, 2008), without their packing on every call. It uses the widest vectors that the
-//! CPU supports.
+//! A panel's accumulators stay in registers while its weights stream by, so each weight is loaded once for
+//! several rows and only the result is stored. This is the inner kernel of Goto and van de Geijn, "Anatomy of
+//! high-performance matrix multiplication" (ACM TOMS 34, 2008), without their packing on every call. It uses
+//! the widest vectors that the CPU supports.
 
 mod packed;
 
@@ -60,14 +60,16 @@ pub(crate) struct Panels<T = f32> {
     bias: Vec<T>,
     /// The lower bound of the results: zero with a fused Relu, else negative infinity.
     least: T,
-    /// The zero-padded panels `[panel, inner, width]`, or the transposed matrix `[columns, inner]` if `is_narrow`.
+    /// The zero-padded panels `[panel, inner, width]`, or the transposed matrix `[columns, inner]` if
+    /// `is_narrow`.
     weights: Arc<AVec<T>>,
     /// Whether there are so few columns that a panel would be mostly padding.
     is_narrow: bool,
 }
 
 impl<T: Packed> Panels<T> {
-    /// Packs row-major weights `[inner, columns]`, with a zero bias. Returns `None` if they exceed the memory budget.
+    /// Packs row-major weights `[inner, columns]`, with a zero bias. Returns `None` if they exceed the memory
+    /// budget.
     pub(crate) fn new(weights: &[T], columns: usize) -> Option<Panels<T>> {
         let mut panels = Panels::zeros([weights.len().checked_div(columns).unwrap_or(0), columns]).ok()?;
         panels.fill(weights);
@@ -195,8 +197,8 @@ impl<T: Packed> WithSimd for Lanes<T> {
     }
 }
 
-/// Adds `rows * weights` to each row's sums. With few rows, `CHAINS` independent partial sums hide the latency of
-/// multiply-add. `step` is called with the index of each step.
+/// Adds `rows * weights` to each row's sums. With few rows, `CHAINS` independent partial sums hide the
+/// latency of multiply-add. `step` is called with the index of each step.
 #[inline(always)]
 pub(super) fn accumulate<
     S: Simd,
@@ -286,7 +288,8 @@ struct Multiply<'a, T> {
 impl<T: Packed> WithSimd for Multiply<'_, T> {
     type Output = ();
 
-    /// Processes as many rows at a time as have registers for their sums, leaving some for the weights and an input.
+    /// Processes as many rows at a time as have registers for their sums, leaving some for the weights and an
+    /// input.
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
         if self.panels.is_narrow {

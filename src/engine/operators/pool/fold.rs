@@ -1,5 +1,5 @@
-//! Separable pooling: reduces the windows one axis at a time. The outer axes combine whole rows, after which each
-//! window is a short run along the last axis.
+//! Separable pooling: reduces the windows one axis at a time. The outer axes combine whole rows, after which
+//! each window is a short run along the last axis.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,8 @@ use pulp::{Arch, Simd, WithSimd};
 
 use super::super::sliding::{Axis, volume};
 
-/// Reduces each window with `combine`, starting from `start`. The result must not depend on the order of the elements.
+/// Reduces each window with `combine`, starting from `start`. The result must not depend on the order of the
+/// elements.
 pub(super) fn fold<T: Copy>(axes: &[Axis], data: &[T], start: T, combine: impl Fn(T, T) -> T) -> Vec<T> {
     Arch::new().dispatch(Fold { axes, data, start, combine })
 }
@@ -70,7 +71,8 @@ impl<T: Copy, F: Fn(T, T) -> T> Fold<'_, T, F> {
         }
     }
 
-    /// Combines `folded` with every `N`th value of `line`. The constant stride lets the compiler vectorize the loop.
+    /// Combines `folded` with every `N`th value of `line`. The constant stride lets the compiler vectorize
+    /// the loop.
     #[inline(always)]
     fn each<const N: usize>(&self, folded: &mut [T], line: &[T]) {
         let (steps, rest) = line.as_chunks::<N>();

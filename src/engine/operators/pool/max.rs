@@ -52,7 +52,8 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Returns `Y`, and `Indices` if requested: `Some(true)` asks for column-major indices, `Some(false)` for row-major.
+/// Returns `Y`, and `Indices` if requested: `Some(true)` asks for column-major indices, `Some(false)` for
+/// row-major.
 fn pool<T: Number + Element>(
     planes: &Planes,
     data: &[T],

@@ -1,5 +1,5 @@
-//! Shared steps of ConvInteger, MatMulInteger, QLinearConv and QLinearMatMul: type checks, subtracting zero points, and
-//! requantizing.
+//! Shared steps of ConvInteger, MatMulInteger, QLinearConv and QLinearMatMul: type checks, subtracting zero
+//! points, and requantizing.
 
 use super::{
     super::{
@@ -28,8 +28,8 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     Ok(vec![DType::I32])
 }
 
-/// QLinearConv and QLinearMatMul take two 8-bit tensors, each with its scale and zero point, then the output's scale
-/// and zero point, then an optional bias. The output is 8-bit.
+/// QLinearConv and QLinearMatMul take two 8-bit tensors, each with its scale and zero point, then the
+/// output's scale and zero point, then an optional bias. The output is 8-bit.
 pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in [0, 3] {
         let (dtype, scale, zero) = (spec.dtype(input)?, spec.dtype(input + 1)?, spec.dtype(input + 2)?);
@@ -86,8 +86,8 @@ fn widened<T: Centred>(view: TensorView<'_>) -> Result<Vec<T>, Reason> {
     }
 }
 
-/// Requantizes `i32` sums to 8 bits with `y_scale` and `y_zero_point`. `scales` holds the scales of the sums, and is
-/// broadcast over them.
+/// Requantizes `i32` sums to 8 bits with `y_scale` and `y_zero_point`. `scales` holds the scales of the sums,
+/// and is broadcast over them.
 pub(super) fn requantized(
     args: &Args<'_, '_>,
     shape: Vec<usize>,

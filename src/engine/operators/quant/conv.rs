@@ -1,4 +1,5 @@
-//! ConvInteger and QLinearConv. Constant weights use the packed `f32` kernel if every possible sum is exact in `f32`.
+//! ConvInteger and QLinearConv. Constant weights use the packed `f32` kernel if every possible sum is exact
+//! in `f32`.
 
 use super::{
     super::{

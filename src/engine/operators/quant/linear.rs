@@ -167,7 +167,8 @@ pub(in crate::operators) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>,
     }
 }
 
-/// DynamicQuantizeLinear: quantizes to `u8` with a scale and zero point that cover the input's range and zero.
+/// DynamicQuantizeLinear: quantizes to `u8` with a scale and zero point that cover the input's range and
+/// zero.
 pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
         let shape = args.shape(0)?.to_vec();
@@ -205,7 +206,8 @@ fn range(values: &[f32]) -> (f32, f32) {
 
 /// Quantizes to `u8` with one scale and zero point. NaN becomes 0.
 fn bytes(values: &[f32], scale: f32, zero: u8) -> Vec<u8> {
-    /// `2^23`: the low bits of its sum with a small integer are that integer. Unlike a saturating cast, this vectorizes.
+    /// `2^23`: the low bits of its sum with a small integer are that integer. Unlike a saturating cast, this
+    /// vectorizes.
     const SHIFT: f32 = 8_388_608.0;
     let mut bytes = vec![0; values.len()];
     vectorized!(for (byte, value) in bytes.iter_mut().zip(values) {

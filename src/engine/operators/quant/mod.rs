@@ -1,5 +1,5 @@
-//! The quantization operators, which represent floats as integers with a scale and a zero point. Products use integer
-//! arithmetic.
+//! The quantization operators, which represent floats as integers with a scale and a zero point. Products use
+//! integer arithmetic.
 
 pub(super) mod centred;
 pub(super) mod conv;

@@ -1,7 +1,8 @@
 //! Exact matrix multiplication of centred 8-bit integers, by weights that are packed into column panels.
 //!
-//! The kernel is that of [`panel`](crate::operators::panel), on pairs of 16-bit integers: one x86 instruction multiplies two
-//! adjacent pairs and adds the products in 32 bits. Its counterpart for bytes would be faster, but saturates at 16 bits.
+//! The kernel is that of [`panel`](crate::operators::panel), on pairs of 16-bit integers: one x86 instruction
+//! multiplies two adjacent pairs and adds the products in 32 bits. Its counterpart for bytes would be faster,
+//! but saturates at 16 bits.
 
 use aligned_vec::{AVec, CACHELINE_ALIGN};
 use pulp::bytemuck::{Pod, Zeroable, cast};
@@ -90,7 +91,8 @@ impl Pairs {
         }
     }
 
-    /// Multiplies the first `ROWS` rows by the panel with this `number`. `step` is called with the index of each step.
+    /// Multiplies the first `ROWS` rows by the panel with this `number`. `step` is called with the index of
+    /// each step.
     #[inline(always)]
     fn tile<M: MultiplyAdd, const ROWS: usize>(
         &self,

@@ -1,4 +1,5 @@
-//! The cell equations of RNN, GRU and LSTM: from gate pre-activations to the next state, one vector of cells at a time.
+//! The cell equations of RNN, GRU and LSTM: from gate pre-activations to the next state, one vector of cells
+//! at a time.
 
 use pulp::Simd;
 
@@ -11,7 +12,8 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Rnn,
-    /// `linear_before_reset` applies the reset gate after the hidden state is multiplied by its weights, not before.
+    /// `linear_before_reset` applies the reset gate after the hidden state is multiplied by its weights, not
+    /// before.
     Gru {
         linear_before_reset: bool,
     },
@@ -79,9 +81,9 @@ pub(super) fn gru<S: Simd, T: Packed>(
     T::fused(simd, T::rest(simd, update), candidate, T::product(simd, update, state))
 }
 
-/// Activates an LSTM's input, forget and cell gates in place. `sums` is in the order input, output, forget, cell, and
-/// `peepholes` is for the input and forget gates. The output gate is left for later, because its peephole reads the
-/// next cell state.
+/// Activates an LSTM's input, forget and cell gates in place. `sums` is in the order input, output, forget,
+/// cell, and `peepholes` is for the input and forget gates. The output gate is left for later, because its
+/// peephole reads the next cell state.
 #[inline(always)]
 pub(super) fn lstm_gates<S: Simd, T: Packed>(
     simd: S,

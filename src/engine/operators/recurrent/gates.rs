@@ -10,8 +10,8 @@ use super::super::panel::{Packed, accumulate, aligned, lanes};
 /// The maximum number of sums per cell: four gates, or three plus the input term of the last.
 pub(super) const SLOTS: usize = 4;
 
-/// Packed weights and biases. A vector holds adjacent cells, and all gates of those cells are consecutive, so one pass
-/// over a row yields everything that their next state needs.
+/// Packed weights and biases. A vector holds adjacent cells, and all gates of those cells are consecutive, so
+/// one pass over a row yields everything that their next state needs.
 pub(super) struct Gates<T> {
     count: usize,
     /// Columns of the input.
@@ -162,7 +162,8 @@ impl<T: Packed> Gates<T> {
     }
 }
 
-/// Repacks weights `[gate, cell, inner]` as `[vector of cells, inner, gate, lane]`, zero-padding the last vector.
+/// Repacks weights `[gate, cell, inner]` as `[vector of cells, inner, gate, lane]`, zero-padding the last
+/// vector.
 fn packed<T: Packed>(weights: &[T], inner: usize, hidden: usize, lanes: usize) -> Vec<T> {
     let gates = weights.len().checked_div(inner * hidden).unwrap_or(0);
     let mut packed = Vec::with_capacity(hidden.next_multiple_of(lanes) * gates * inner);

@@ -85,7 +85,8 @@ impl Layer {
     }
 }
 
-/// Runs a layer in reverse over sequences of different lengths. Returns the largest error in its hidden states.
+/// Runs a layer in reverse over sequences of different lengths. Returns the largest error in its hidden
+/// states.
 fn difference<T: Packed>(layer: &Layer, batch: usize) -> f64 {
     let Layer { kind, columns, hidden, .. } = *layer;
     let steps = 5;

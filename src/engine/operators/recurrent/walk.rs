@@ -12,8 +12,8 @@ use super::{
     weights::Direction,
 };
 
-/// Batch rows that run through all steps together: few enough to keep their states in cache, and enough to amortize
-/// loading the weights.
+/// Batch rows that run through all steps together: few enough to keep their states in cache, and enough to
+/// amortize loading the weights.
 const BLOCK: usize = 48;
 
 /// One direction over a batch. Steps past the end of a sequence leave its output and state unchanged.
@@ -102,7 +102,8 @@ impl<T: Packed> Walk<'_, T> {
         sums: &mut [[T::Register<S>; SLOTS]],
     ) {
         let panels = self.weights.gates.panels;
-        // With few rows, process several panels at once: their activations are slow but independent, so they overlap.
+        // With few rows, process several panels at once: their activations are slow but independent, so they
+        // overlap.
         let together = sums.len() / rows.len().max(1);
         for first in (0..panels).step_by(together) {
             self.open(simd, first..panels.min(first + together), rows, states, sums);
@@ -120,8 +121,9 @@ impl<T: Packed> Walk<'_, T> {
         }
     }
 
-    /// Evaluates the gates of some panels and writes the next states. A GRU without `linear_before_reset` needs all
-    /// reset gates before any candidate, so it only writes `reset`, and stores its update gates in `next`.
+    /// Evaluates the gates of some panels and writes the next states. A GRU without `linear_before_reset`
+    /// needs all reset gates before any candidate, so it only writes `reset`, and stores its update gates in
+    /// `next`.
     #[inline(always)]
     fn open<S: Simd>(
         &self,

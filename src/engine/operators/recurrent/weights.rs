@@ -1,4 +1,5 @@
-//! The weights of RNN, GRU and LSTM, packed once for all steps: at load if they are constant, else once per call.
+//! The weights of RNN, GRU and LSTM, packed once for all steps: at load if they are constant, else once per
+//! call.
 
 use pulp::Arch;
 

@@ -33,8 +33,8 @@ impl Coordinates {
         self == Coordinates::TfCropAndResize
     }
 
-    /// The input coordinate of output index `at`. Returns `None` if it is outside the input and [`Coordinates::leave`]
-    /// is true.
+    /// The input coordinate of output index `at`. Returns `None` if it is outside the input and
+    /// [`Coordinates::leave`] is true.
     pub(super) fn source(self, at: usize, length: &Length) -> Option<f64> {
         let at = at as f64;
         let old = length.old as f64;

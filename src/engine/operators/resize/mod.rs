@@ -176,8 +176,8 @@ impl Resize {
         let data = match self.mode {
             Mode::Nearest(nearest) => {
                 let source = |at: usize, position| nearest.source(position, &lengths[at], self.coordinates);
-                // Without extrapolation the input may have a type, such as string, that the fill value cannot convert
-                // to.
+                // Without extrapolation the input may have a type, such as string, that the fill value cannot
+                // convert to.
                 let outside =
                     of_f64(vec![self.outside.into()], view.dtype()).unwrap_or(Data::Str(Vec::new()));
                 let outside = Tensor { shape: vec![outside.len()], data: outside };

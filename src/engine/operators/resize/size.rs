@@ -24,8 +24,8 @@ impl Length {
         self.scale.unwrap_or(self.exact / self.old as f64)
     }
 
-    /// Converts an output distance to an input distance. With `sizes` it avoids rounding their ratio. With `scales` it
-    /// divides in `f32`, the scale's own type, in which 1.5 / 0.6 is 2.5.
+    /// Converts an output distance to an input distance. With `sizes` it avoids rounding their ratio. With
+    /// `scales` it divides in `f32`, the scale's own type, in which 1.5 / 0.6 is 2.5.
     pub(super) fn before(&self, distance: f64) -> f64 {
         match self.scale {
             Some(scale) => (distance as f32 / scale as f32).into(),

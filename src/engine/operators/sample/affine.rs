@@ -44,7 +44,8 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Returns the transformed points in row-major order. Each point lists its last axis first: `(x, y)` or `(x, y, z)`.
+/// Returns the transformed points in row-major order. Each point lists its last axis first: `(x, y)` or
+/// `(x, y, z)`.
 fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>, Reason> {
     let positions: Vec<Vec<f64>> = sizes.iter().map(|&size| positions(size, corners)).collect();
     let count = sizes.iter().product::<usize>();
@@ -66,7 +67,8 @@ fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>,
     Ok(points)
 }
 
-/// `size` evenly spaced coordinates in `[-1, 1]`: including both ends if `corners`, else at the pixel centres.
+/// `size` evenly spaced coordinates in `[-1, 1]`: including both ends if `corners`, else at the pixel
+/// centres.
 fn positions(size: usize, corners: bool) -> Vec<f64> {
     let position = |at: usize| match (corners, size) {
         (true, 1) => 0.0,

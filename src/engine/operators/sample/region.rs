@@ -145,7 +145,8 @@ impl Align {
         Ok(bins)
     }
 
-    /// Pools one bin. As in ONNX, the maximum is over the weighted corners, not over the interpolated samples.
+    /// Pools one bin. As in ONNX, the maximum is over the weighted corners, not over the interpolated
+    /// samples.
     fn pooled<T: Float>(&self, plane: &[T], bin: &[Corners<T>]) -> T {
         let weighed = |corners: &Corners<T>| corners.map(|(at, weight)| plane[at] * weight);
         if self.is_mean {

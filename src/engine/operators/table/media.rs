@@ -11,7 +11,8 @@ use crate::{
     processing::{DECODE_IMAGE, TOKENIZE},
 };
 
-/// A function that exists only with the feature. The rows exist without it, so that refusals and the reference know them.
+/// A function that exists only with the feature. The rows exist without it, so that refusals and the
+/// reference know them.
 macro_rules! gated {
     ($function:path) => {{
         #[cfg(feature = "media")]

@@ -1,4 +1,5 @@
-//! The table of operators: for each ONNX name the native kernel, the columnar rule, and what burn does for it.
+//! The table of operators: for each ONNX name the native kernel, the columnar rule, and what burn does for
+//! it.
 //!
 //! The page `docs/reference/operators.md` is generated from it.
 
@@ -106,7 +107,8 @@ impl Operator {
         Operator { note, ..self }
     }
 
-    /// The burn kernel for a node if the backend and the table call for one, with `native` behind it; otherwise `native`.
+    /// The burn kernel for a node if the backend and the table call for one, with `native` behind it;
+    /// otherwise `native`.
     pub(super) fn prefer_burn(&self, spec: &Spec<'_>, native: Kernel) -> Result<Kernel, Refusal> {
         let (Burn::For(types, build), false) = (self.burn, spec.is_native()) else { return Ok(native) };
         let device = spec.device()?;
@@ -132,7 +134,8 @@ pub(super) fn find(spec: &Spec<'_>) -> Result<&'static Operator, Refusal> {
     }
 }
 
-/// Each operator of this build that has a burn kernel beside its native one, with the element types of input 0.
+/// Each operator of this build that has a burn kernel beside its native one, with the element types of
+/// input 0.
 #[cfg(test)]
 pub(super) fn with_burn_kernels() -> impl Iterator<Item = (&'static str, &'static [DType])> {
     let built =

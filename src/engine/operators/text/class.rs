@@ -1,5 +1,5 @@
-//! Patterns of one character class, such as `.` or `[a-z]+`. Most tokenizers have one, and a scan is several times as fast as a
-//! search for each token.
+//! Patterns of one character class, such as `.` or `[a-z]+`. Most tokenizers have one, and a scan is several
+//! times as fast as a search for each token.
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind, Repetition};
 

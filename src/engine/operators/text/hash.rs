@@ -1,4 +1,5 @@
-//! MurmurHash3, an ONNX Runtime operator: a 32-bit hash of each element. scikit-learn's FeatureHasher converts to it.
+//! MurmurHash3, an ONNX Runtime operator: a 32-bit hash of each element. scikit-learn's FeatureHasher
+//! converts to it.
 
 use super::{
     super::super::{DType, Data, Tensor, plan::Kernel, tensor::each_number},

@@ -1,4 +1,5 @@
-//! The string operators: concatenation, splitting, matching, normalization, tokenization, hashing and n-gram counting.
+//! The string operators: concatenation, splitting, matching, normalization, tokenization, hashing and n-gram
+//! counting.
 
 mod class;
 pub(super) mod hash;
@@ -25,8 +26,8 @@ fn texts(spec: &Spec<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks an output of `count` strings against the byte limit and the budget: the element count alone does not bound
-/// its size.
+/// Checks an output of `count` strings against the byte limit and the budget: the element count alone does
+/// not bound its size.
 fn bytes(count: usize, lengths: impl Iterator<Item = usize>, limit: usize) -> Result<(), Reason> {
     let bytes = lengths.fold(0, usize::saturating_add);
     if bytes > limit {

@@ -162,7 +162,8 @@ impl Counter {
         budget::work(rows.saturating_mul(walks.saturating_add(self.columns.len())))
     }
 
-    /// Calls `visit` with the index of each n-gram in a row. A unigram is visited once, not once per skip distance.
+    /// Calls `visit` with the index of each n-gram in a row. A unigram is visited once, not once per skip
+    /// distance.
     fn each_gram(&self, row: &[Option<u32>], mut visit: impl FnMut(usize)) {
         for (start, first) in row.iter().enumerate() {
             let Some(first) = *first else { continue };

@@ -30,7 +30,8 @@ impl Case {
     }
 }
 
-/// Whether a locale uses Unicode's default case mapping. Some languages have their own, and C and POSIX map only ASCII.
+/// Whether a locale uses Unicode's default case mapping. Some languages have their own, and C and POSIX map
+/// only ASCII.
 fn changes_as_unicode(locale: &str) -> bool {
     let language = locale.split(['_', '-', '.']).next().unwrap_or_default();
     !matches!(locale, "C" | "POSIX") && !matches!(language, "az" | "lt" | "tr")

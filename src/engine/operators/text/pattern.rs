@@ -1,7 +1,7 @@
 //! Regular expressions for RegexFullMatch and Tokenizer, in the RE2 syntax that ONNX specifies.
 //!
-//! The `regex` crate accepts almost the same syntax. This module rewrites or rejects the differences: in RE2, `\d`,
-//! `\s`, `\w` and `\b` are ASCII-only, and character classes have no set operators.
+//! The `regex` crate accepts almost the same syntax. This module rewrites or rejects the differences: in RE2,
+//! `\d`, `\s`, `\w` and `\b` are ASCII-only, and character classes have no set operators.
 
 use regex_automata::{
     Anchored, Input, MatchKind, Span,

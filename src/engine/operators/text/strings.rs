@@ -76,7 +76,8 @@ fn pieces<'t>(text: &'t str, delimiter: &str, most: usize) -> Vec<&'t str> {
     text.splitn(most.saturating_add(1), delimiter).collect()
 }
 
-/// Splits off at most `most` words at whitespace. The remainder, without its leading whitespace, is the last part.
+/// Splits off at most `most` words at whitespace. The remainder, without its leading whitespace, is the last
+/// part.
 fn words(text: &str, most: usize) -> Vec<&str> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();

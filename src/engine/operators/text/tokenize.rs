@@ -98,7 +98,8 @@ fn find_in(text: &str, at: usize, pattern: &Longest) -> Result<Option<Span>, Rea
     Ok(pattern.find(text, at))
 }
 
-/// Returns the matches of `pattern`. After one that is too short, the search resumes one character past its start.
+/// Returns the matches of `pattern`. After one that is too short, the search resumes one character past its
+/// start.
 fn matched<'t>(text: &'t str, pattern: &Longest, least: usize) -> Result<Vec<&'t str>, Reason> {
     if let Some(class) = pattern.class() {
         return Ok(class.matches(text, |token| long_enough(token, least)));

@@ -12,7 +12,8 @@ const MAX_TOKEN_BYTES: usize = 1_024;
 /// The size of the pre-tokenizer and of the post-processor as JSON. Their parts multiply each other's cost.
 const MAX_STAGE_BYTES: usize = 8 << 10;
 const MAX_NORMALIZERS: usize = 64;
-/// The memory for each byte of a normalised text: its copies, spans, tokens, and the lattice of a Unigram model.
+/// The memory for each byte of a normalised text: its copies, spans, tokens, and the lattice of a Unigram
+/// model.
 const BYTES_PER_BYTE: usize = 32;
 
 /// Upper bounds on the cost of a text.
@@ -53,8 +54,8 @@ pub(super) fn parse(json: &str) -> Result<Value, Reason> {
     Ok(config)
 }
 
-/// Tokenizers that were converted from SentencePiece collapse spaces with a regular expression, for which the library is built
-/// without an engine. Halving every run 32 times has the same result.
+/// Tokenizers that were converted from SentencePiece collapse spaces with a regular expression, for which the
+/// library is built without an engine. Halving every run 32 times has the same result.
 fn lower_space_runs(normalizer: &mut Value) {
     let replace = |pattern: Value| json!({ "type": "Replace", "pattern": pattern, "content": " " });
     if *normalizer == replace(json!({ "Regex": " {2,}" })) {
@@ -123,7 +124,8 @@ fn growth_of(step: &Value) -> Result<usize, Reason> {
     })
 }
 
-/// SentencePiece's character map is the length of a trie, the trie, and replacements that each end with a zero.
+/// SentencePiece's character map is the length of a trie, the trie, and replacements that each end with a
+/// zero.
 fn longest_replacement(charsmap: &str) -> Option<usize> {
     let bytes = STANDARD.decode(charsmap).ok()?;
     let (trie_bytes, rest) = bytes.split_first_chunk()?;
@@ -131,7 +133,8 @@ fn longest_replacement(charsmap: &str) -> Option<usize> {
     Some(replacements.split(|byte| *byte == 0).map(<[u8]>::len).fold(1, usize::max))
 }
 
-/// The bytes of the longest token. A Unigram model lists tokens with their scores; the others map them to ids.
+/// The bytes of the longest token. A Unigram model lists tokens with their scores; the others map them to
+/// ids.
 fn longest_in_vocabulary(vocabulary: &Value) -> Result<usize, Reason> {
     let Some(ids) = vocabulary.as_object() else {
         return Ok(elements(vocabulary).iter().map(|entry| text(&entry[0]).len()).max().unwrap_or(0));

@@ -1,6 +1,8 @@
-//! `Tokenize`: the text of one row as token ids, attention mask and token types, by Hugging Face's library `tokenizers`.
+//! `Tokenize`: the text of one row as token ids, attention mask and token types, by Hugging Face's library
+//! `tokenizers`.
 //!
-//! The library has no limits of its own, so [`config`] bounds a tokenizer's cost before the library builds it.
+//! The library has no limits of its own, so [`config`] bounds a tokenizer's cost before the library builds
+//! it.
 
 mod config;
 
@@ -65,7 +67,8 @@ fn max_tokens(spec: &Spec<'_>) -> Result<usize, Refusal> {
 }
 
 struct Encoder {
-    /// The library keeps a cache and buffers for each concurrent call. With the lock there is one of each, which the model's size counts.
+    /// The library keeps a cache and buffers for each concurrent call. With the lock there is one of each,
+    /// which the model's size counts.
     tokenizer: Mutex<Tokenizer>,
     bounds: Bounds,
     max_tokens: usize,
@@ -130,10 +133,11 @@ impl Encoder {
         if encoding.is_empty() { Err("the text has no tokens".to_owned()) } else { Ok(encoding) }
     }
 
-    /// A beginning of a long text that is truncated to the same tokens, so that its cost follows `max_tokens`.
+    /// A beginning of a long text that is truncated to the same tokens, so that its cost follows
+    /// `max_tokens`.
     ///
-    /// It ends before a space, far beyond the last token that is kept. It has more tokens than the `other` text of a pair, because
-    /// the longer one gets the odd token.
+    /// It ends before a space, far beyond the last token that is kept. It has more tokens than the `other`
+    /// text of a pair, because the longer one gets the odd token.
     fn shortened<'t>(&self, text: &'t str, other: &str) -> Result<&'t str, Reason> {
         let tokens =
             |text: &str| self.tokenize(text, None, &EncodeOptions::no_specials()).map(|all| all.len());

@@ -1,4 +1,5 @@
-//! One page of a backtest, at the primary of its partition. Its batches run on the score pool, at the priority of jobs.
+//! One page of a backtest, at the primary of its partition. Its batches run on the score pool, at the
+//! priority of jobs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

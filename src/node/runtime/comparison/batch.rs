@@ -17,7 +17,8 @@ use embergrid_core::{
 
 const MAX_ROWS: u128 = 256;
 
-/// Adaptive batch size: the rows that take about a target time, judging by the batch before. It starts at one.
+/// Adaptive batch size: the rows that take about a target time, judging by the batch before. It starts at
+/// one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchSize(usize);
 
@@ -47,7 +48,8 @@ pub(super) fn measured<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), thread_cpu_time().saturating_sub(start))
 }
 
-/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each that is not left out.
+/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each that is
+/// not left out.
 pub(super) fn compare(
     models: &Models,
     pairing: &Pairing,

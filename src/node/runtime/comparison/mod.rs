@@ -1,4 +1,5 @@
-//! Runs both sides of a [comparison](embergrid_core::comparison): on live writes in a shadow, and on stored rows in a backtest.
+//! Runs both sides of a [comparison](embergrid_core::comparison): on live writes in a shadow, and on stored
+//! rows in a backtest.
 
 mod backtest;
 mod batch;

@@ -1,7 +1,8 @@
-//! Shadow scoring: a throttled thread runs the stable revision and the candidate on a sample of the live writes.
+//! Shadow scoring: a throttled thread runs the stable revision and the candidate on a sample of the live
+//! writes.
 //!
-//! Workers only count their writes and add them to a bounded backlog, under one lock per tick. The backlog is a stack, so
-//! that a shadow which cannot keep up still sees present traffic.
+//! Workers only count their writes and add them to a bounded backlog, under one lock per tick. The backlog is
+//! a stack, so that a shadow which cannot keep up still sees present traffic.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -71,7 +72,8 @@ impl Shadows {
         })
     }
 
-    /// Starts, advances and ends shadows as the candidates of a view require. Call it before the workers get the view.
+    /// Starts, advances and ends shadows as the candidates of a view require. Call it before the workers get
+    /// the view.
     pub(in crate::runtime) fn follow(&self, view: &View, now_us: u64) {
         let before = self.by_map.load();
         let shadow = |(id, map): (&MapId, &Arc<MapView>)| {
@@ -172,7 +174,8 @@ impl Backlog {
         self.sample(&write.record);
     }
 
-    /// Reservoir sampling into the free slots. Otherwise a shadow that cannot keep up would see only the first rows of each burst.
+    /// Reservoir sampling into the free slots. Otherwise a shadow that cannot keep up would see only the
+    /// first rows of each burst.
     fn sample(&mut self, record: &Record) {
         self.offered += 1;
         if self.is_full() {
@@ -215,8 +218,8 @@ impl Grid {
         if results.step == step { results.guards.clone() } else { GuardCounts::default() }
     }
 
-    /// This node's summary of a candidate over the last `window_us` microseconds, rounded up as a [`Timeline`] does; none if
-    /// it has no such candidate.
+    /// This node's summary of a candidate over the last `window_us` microseconds, rounded up as a
+    /// [`Timeline`] does; none if it has no such candidate.
     pub fn shadow_summary(&self, binding: &str, revision: u32, window_us: u64) -> Option<Summary> {
         let shadow = self.inner.shared.shadows.find(binding, revision)?;
         Some(shadow.results.lock().timeline.since(self.mono_us().saturating_sub(window_us)))

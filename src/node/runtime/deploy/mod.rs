@@ -1,11 +1,11 @@
-//! Model deployment: every node loads and tests the version beside the serving ones before it is added to the catalog. A deploy
-//! that fails on any node changes nothing.
+//! Model deployment: every node loads and tests the version beside the serving ones before it is added to the
+//! catalog. A deploy that fails on any node changes nothing.
 //!
-//! The coordinating node goes first, because most faults of a model show on any node. It alone adds the manifest's tokenizer,
-//! decoder and pooling to the graph. It then uploads the files to every other
-//! live node, and each loads the model and runs its golden samples, since results may differ between CPUs. A node that is
-//! down fetches the file later, when it sees the version in the catalog. A model that names a backend which some nodes may lack
-//! is deployed only while all nodes are up.
+//! The coordinating node goes first, because most faults of a model show on any node. It alone adds the
+//! manifest's tokenizer, decoder and pooling to the graph. It then uploads the files to every other live
+//! node, and each loads the model and runs its golden samples, since results may differ between CPUs. A node
+//! that is down fetches the file later, when it sees the version in the catalog. A model that names a backend
+//! which some nodes may lack is deployed only while all nodes are up.
 
 mod files;
 mod trial;
@@ -83,9 +83,11 @@ pub struct Deployed {
     pub nodes: u32,
     /// The version whose features, nulls and backend a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
-    /// The differences from the previous version, one sentence each; then warnings about the bindings of the alias.
+    /// The differences from the previous version, one sentence each; then warnings about the bindings of the
+    /// alias.
     pub changes: Vec<String>,
-    /// A sentence that says whether it has a drift report, if it came with reference rows or the previous version did.
+    /// A sentence that says whether it has a drift report, if it came with reference rows or the previous
+    /// version did.
     pub drift: Option<String>,
 }
 
@@ -94,13 +96,15 @@ pub struct Deployed {
 pub(super) struct Deploys {
     /// One deploy through this node at a time.
     pub(super) turn: tokio::sync::Mutex<()>,
-    /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular not for another node.
+    /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular
+    /// not for another node.
     loading: tokio::sync::Mutex<()>,
     begun: AtomicU64,
     uploads: Uploads,
 }
 
-/// Identifies a deploy: the coordinating node, its incarnation, and a counter. Later deploys of a node are greater.
+/// Identifies a deploy: the coordinating node, its incarnation, and a counter. Later deploys of a node are
+/// greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DeployId {
     node: NodeId,
@@ -109,7 +113,8 @@ struct DeployId {
 }
 
 impl Grid {
-    /// Loads and tests a model on every node, and only then adds it to the catalog, as deployed `by` this user.
+    /// Loads and tests a model on every node, and only then adds it to the catalog, as deployed `by` this
+    /// user.
     pub async fn deploy(&self, package: Package, by: Option<UserId>) -> Result<Deployed> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.turn.lock().await;
@@ -180,7 +185,8 @@ impl Grid {
         deployed
     }
 
-    /// Refuses a model whose backend this node lacks, or a node that is down may lack. The nodes in `others` find out in their trials.
+    /// Refuses a model whose backend this node lacks, or a node that is down may lack. The nodes in `others`
+    /// find out in their trials.
     async fn check_backend(&self, package: Package, others: &[(NodeId, String)]) -> Result<()> {
         let catalog = self.catalog();
         let engine = self.inner.options.engine;
@@ -296,8 +302,8 @@ impl Grid {
         }
     }
 
-    /// Notifies the other nodes that the deploy has finished. A node that misses this keeps the model loaded until the next
-    /// deploy through this node.
+    /// Notifies the other nodes that the deploy has finished. A node that misses this keeps the model loaded
+    /// until the next deploy through this node.
     async fn settle_elsewhere(&self, number: u64, others: &[(NodeId, String)]) {
         let Some(net) = self.net() else { return };
         let version = self.catalog().version;

@@ -24,7 +24,8 @@ pub(super) struct Prepared {
 /// The time limit for all golden samples together, in microseconds.
 const SAMPLES_US: u64 = 60_000_000;
 
-/// Replaces the package's model file with the one that nodes load, and drops the tokenizer's file, which is then a part of it. Blocks.
+/// Replaces the package's model file with the one that nodes load, and drops the tokenizer's file, which is
+/// then a part of it. Blocks.
 pub(super) fn rewritten(mut package: Package, limits: &Limits) -> Result<Package> {
     let Some(manifest) = manifest(&package)? else { return Ok(package) };
     let read = |path: &str| Ok(uploaded(&package, "the tokenizer", path)?.to_vec());
@@ -42,7 +43,8 @@ fn uploaded<'p>(package: &'p Package, what: &str, path: &str) -> Result<&'p Byte
     package.files.get(path).ok_or_else(|| Error::invalid(format!("the upload lacks {what} `{path}`")))
 }
 
-/// Loads and tests the package's model, a new version of `known`. Blocks for long: do not call it on a serving thread.
+/// Loads and tests the package's model, a new version of `known`. Blocks for long: do not call it on a
+/// serving thread.
 pub(super) fn prepare(
     package: &Package,
     known: &catalog::Model,
@@ -92,7 +94,8 @@ pub(super) fn manifest(package: &Package) -> Result<Option<Manifest>> {
     package.manifest.as_deref().map(|text| Manifest::parse("manifest.toml", text)).transpose()
 }
 
-/// The backend that a new version of `known` names: that of its manifest, or without one that of the version before it.
+/// The backend that a new version of `known` names: that of its manifest, or without one that of the version
+/// before it.
 pub(super) fn backend(
     package: &Package,
     manifest: Option<&Manifest>,

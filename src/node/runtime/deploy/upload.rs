@@ -143,8 +143,8 @@ pub(super) fn answer(grid: &Grid, most_bytes: usize) {
         let node = node.upgrade();
         async move {
             let node = node?;
-            // That version shows whether the catalog has the loaded model. A model that is unloaded too early is loaded again
-            // later.
+            // That version shows whether the catalog has the loaded model. A model that is unloaded too early
+            // is loaded again later.
             let _ = tokio::time::timeout(ADOPT_WITHIN, node.adopt(version)).await;
             node.settle(deploy_id(from, number));
             Ok(())

@@ -21,8 +21,8 @@ use embergrid_net::Raw;
 /// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
 
-/// The latest upload of each node. A deploy that fails on one node does not wait for its calls to the others, so these may arrive
-/// after its end, or during the next deploy: they are refused.
+/// The latest upload of each node. A deploy that fails on one node does not wait for its calls to the others,
+/// so these may arrive after its end, or during the next deploy: they are refused.
 #[derive(Debug, Default)]
 pub(super) struct Uploads(Mutex<HashMap<NodeId, Upload>>);
 

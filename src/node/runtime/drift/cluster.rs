@@ -34,7 +34,8 @@ impl Call for GetTraffic {
 }
 
 impl Grid {
-    /// Compares the writes of the last 24 hours with the reference. A node that does not answer is left out, with a warning.
+    /// Compares the writes of the last 24 hours with the reference. A node that does not answer is left out,
+    /// with a warning.
     ///
     /// # Errors
     /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.

@@ -1,4 +1,5 @@
-//! Drift metrics. A PSI cannot be added up in Prometheus, so the control leader exports the figures of the whole cluster.
+//! Drift metrics. A PSI cannot be added up in Prometheus, so the control leader exports the figures of the
+//! whole cluster.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -54,7 +55,8 @@ async fn measure(grid: &Grid) -> Vec<DriftSample> {
     samples
 }
 
-/// The largest PSI and fold change among all rules, and among the classes of each label. Their names need the grant `read`.
+/// The largest PSI and fold change among all rules, and among the classes of each label. Their names need the
+/// grant `read`.
 fn public_figures(shares: &[ShareDrift]) -> BTreeMap<(VariableKind, &str), [Option<f64>; 2]> {
     let mut series = BTreeMap::<_, [Option<f64>; 2]>::new();
     for share in shares {

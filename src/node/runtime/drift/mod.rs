@@ -1,4 +1,5 @@
-//! Drift monitoring: every node samples the writes that it scores, and counts decisions and labels. Reports and metrics add up the nodes.
+//! Drift monitoring: every node samples the writes that it scores, and counts decisions and labels. Reports
+//! and metrics add up the nodes.
 
 mod cluster;
 mod metrics;

@@ -1,7 +1,8 @@
 //! Samples the writes that this node scores.
 //!
-//! A write only takes a number, and its features are read if that enters the reservoir of the current second. A background task bins the
-//! reservoir, and weights its rows by the inverse of the sampling rate. So a burst counts in full, and costs no more.
+//! A write only takes a number, and its features are read if that enters the reservoir of the current second.
+//! A background task bins the reservoir, and weights its rows by the inverse of the sampling rate. So a burst
+//! counts in full, and costs no more.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +32,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The most rows of one monitor that are binned in a period.
 const SAMPLE_ROWS: usize = 1_000;
 
-/// A binding's id and its model's version. Revisions that agree in both have the same features and scores, and share their counts.
+/// A binding's id and its model's version. Revisions that agree in both have the same features and scores,
+/// and share their counts.
 pub(super) type MonitorId = (BindingId, u32);
 
 pub(super) fn monitor_id(binding: &Compiled) -> MonitorId {
@@ -81,7 +83,8 @@ impl Drawn {
 }
 
 impl Monitors {
-    /// Adapts the monitors to a new view. Counts start again with another model version, other features or another reference.
+    /// Adapts the monitors to a new view. Counts start again with another model version, other features or
+    /// another reference.
     pub(in crate::runtime) fn follow(&self, subjects: &[DriftSubject], models: &Models) {
         // A reference that is unavailable may yet be repaired.
         let has_reference = |subject: &&DriftSubject| {
@@ -140,7 +143,8 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Takes the number of writes and their sample. A burst whose sample is still being scored stays, or it would lose its weight.
+    /// Takes the number of writes and their sample. A burst whose sample is still being scored stays, or it
+    /// would lose its weight.
     fn take(&self) -> (u64, Vec<SampledWrite>) {
         let mut sample = self.sample.lock();
         if self.writes.load(Relaxed) > SAMPLE_ROWS as u64 && !sample.is_full() {

@@ -1,5 +1,5 @@
-//! Counts the decisions and labels of this node's live writes. Rare outcomes would be lost in a sample, so every write counts: it
-//! increments one counter, which a background task moves into the windows.
+//! Counts the decisions and labels of this node's live writes. Rare outcomes would be lost in a sample, so
+//! every write counts: it increments one counter, which a background task moves into the windows.
 
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,8 @@ struct RevisionCounters {
     windows: Arc<Mutex<ShareWindows>>,
 }
 
-/// The start of the counts in event time, which may lag the clock: the earliest among the first [`MIN_ROWS`] rows.
+/// The start of the counts in event time, which may lag the clock: the earliest among the first [`MIN_ROWS`]
+/// rows.
 struct Start {
     rows: AtomicU64,
     time_ms: AtomicI64,

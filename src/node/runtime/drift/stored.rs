@@ -1,6 +1,7 @@
 //! Drift of stored rows, and references from them.
 //!
-//! The rows are scored again: their stored scores may be those of other versions. Their decisions count as they were served.
+//! The rows are scored again: their stored scores may be those of other versions. Their decisions count as
+//! they were served.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ struct Scanned {
 }
 
 impl Grid {
-    /// Compares stored rows with the reference. For features and scores it takes a uniform sample of up to 100,000.
+    /// Compares stored rows with the reference. For features and scores it takes a uniform sample of up to
+    /// 100,000.
     ///
     /// # Errors
     /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.
@@ -59,12 +61,12 @@ impl Grid {
         self.score_sample(sample, turn, compare).await
     }
 
-    /// Makes stored rows the reference of a binding: of its outcomes, rules and labels, and of its present model version.
-    /// Explanations keep the version's own.
+    /// Makes stored rows the reference of a binding: of its outcomes, rules and labels, and of its present
+    /// model version. Explanations keep the version's own.
     ///
     /// # Errors
-    /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate that shares the
-    /// stable revision's reference.
+    /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate
+    /// that shares the stable revision's reference.
     pub async fn set_drift_reference(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReference> {
         let plan = (subject.binding.is_some() || subject.is_candidate)
             .then(|| self.reference_plan(subject))
@@ -133,7 +135,8 @@ impl Grid {
         try_blocking("failed to score the rows", work).await
     }
 
-    /// Counts and samples the rows of all pages. A node holds one such sample at a time, which bounds its memory and CPU time.
+    /// Counts and samples the rows of all pages. A node holds one such sample at a time, which bounds its
+    /// memory and CPU time.
     async fn scan_for_drift(
         &self,
         subject: &DriftSubject,

@@ -106,7 +106,8 @@ impl DriftSubject {
         })
     }
 
-    /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not loaded.
+    /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not
+    /// loaded.
     pub(super) fn baseline(&self, models: &Models) -> Result<DriftBaseline> {
         let binding = self.require_model()?;
         let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;

@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 /// A shorter queue is not searched for cancelled requests.
 const MIN_PURGE_LEN: usize = 1_024;
 
-/// First in, first out, except under overload: once requests expire in the queue, the oldest of the others would expire while they
-/// run, so the newest go first (*adaptive LIFO*: Maurer, "Fail at Scale", 2015).
+/// First in, first out, except under overload: once requests expire in the queue, the oldest of the others
+/// would expire while they run, so the newest go first (*adaptive LIFO*: Maurer, "Fail at Scale", 2015).
 pub(super) struct RequestQueue<T> {
     requests: VecDeque<T>,
     /// Whether requests are cancelled by deadlines.
     has_deadlines: bool,
-    /// The length at which cancelled requests are removed. It bounds the queue to twice the requests that were wanted at one time.
+    /// The length at which cancelled requests are removed. It bounds the queue to twice the requests that
+    /// were wanted at one time.
     purge_len: usize,
 }
 

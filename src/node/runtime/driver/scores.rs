@@ -1,5 +1,6 @@
-//! Scoring within a worker. Requests wait in a queue for each binding, and leave it in short batches, a few at a time. So bindings
-//! take turns on the score pool, and a request that is cancelled while it waits does not run.
+//! Scoring within a worker. Requests wait in a queue for each binding, and leave it in short batches, a few
+//! at a time. So bindings take turns on the score pool, and a request that is cancelled while it waits does
+//! not run.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use embergrid_core::{
 };
 use embergrid_engine::Backend;
 
-/// The expected duration of a full batch, in microseconds. [`Loaded::rows_within`] extends it for a slower model.
+/// The expected duration of a full batch, in microseconds. [`Loaded::rows_within`] extends it for a slower
+/// model.
 const BATCH_US: u64 = 5_000;
 /// The duration of a full batch on a GPU, where the fixed cost of a run can exceed [`BATCH_US`].
 const GPU_BATCH_US: u64 = 100_000;
@@ -121,7 +123,8 @@ impl Driver {
         })
     }
 
-    /// The expected cost of the queued requests that writes wait for. Throttling writes would not shorten the other queues.
+    /// The expected cost of the queued requests that writes wait for. Throttling writes would not shorten the
+    /// other queues.
     pub(super) fn queued_scores_us(&self) -> u64 {
         let awaited = self.score_queues.iter().filter(|queue| queue.is_awaited);
         awaited.map(|queue| queue.model.cost_us(queue.requests.len())).sum()

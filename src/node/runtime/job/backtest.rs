@@ -25,7 +25,8 @@ use embergrid_core::{
 
 const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an erasure: run the backtest again";
 
-/// The result in the catalog. An error may quote its row, so only the row's place is kept, and a reader tests it again.
+/// The result in the catalog. An error may quote its row, so only the row's place is kept, and a reader tests
+/// it again.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     report: Result<Comparison>,

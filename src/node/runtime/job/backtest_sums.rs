@@ -1,6 +1,8 @@
-//! The partial results of the backtests that this node adds up. They outlive a pass, so a paused backtest keeps its position.
+//! The partial results of the backtests that this node adds up. They outlive a pass, so a paused backtest
+//! keeps its position.
 //!
-//! The sums are soft state, because a sample of scores is too large for the catalog. Without its sum, a backtest starts over.
+//! The sums are soft state, because a sample of scores is too large for the catalog. Without its sum, a
+//! backtest starts over.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,8 +37,9 @@ pub(super) struct Position {
 }
 
 impl BacktestSums {
-    /// The sum of a job, or a new one that samples up to `capacity` rows. Any reader may pause backtests, so the samples of all
-    /// others must fit into that capacity once more: newer jobs go first, and the rest lose their sums.
+    /// The sum of a job, or a new one that samples up to `capacity` rows. Any reader may pause backtests, so
+    /// the samples of all others must fit into that capacity once more: newer jobs go first, and the rest
+    /// lose their sums.
     pub(super) fn open(&self, job: JobId, capacity: usize) -> Arc<Mutex<Sum>> {
         let mut sums = self.0.lock();
         let mut room = capacity;
@@ -65,7 +68,8 @@ impl Sum {
         self.positions.get(&partition).cloned().unwrap_or_default()
     }
 
-    /// Adds the page that follows `from`. Idempotent, because the last poll of a stopped pass may overlap the next pass.
+    /// Adds the page that follows `from`. Idempotent, because the last poll of a stopped pass may overlap the
+    /// next pass.
     pub(super) fn add(&mut self, partition: PartitionId, from: &Position, page: Page) {
         if self.position(partition) == *from {
             let rows = from.rows + page.rows;

@@ -23,8 +23,8 @@ use embergrid_core::{
     job::{Host, Pass},
 };
 
-/// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small enough not to delay
-/// concurrent writes.
+/// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small
+/// enough not to delay concurrent writes.
 const BATCH_ROWS: usize = 256;
 /// The bounds of a node's memory budget, in bytes. Between them, it is a quarter of what the node has left.
 const MIN_BUDGET: u64 = 16 << 20;
@@ -82,13 +82,14 @@ pub(in crate::runtime) async fn run(grid: Grid) {
     }
 }
 
-/// The most passes of one job at a time. While a partition waits for its backups, the pool computes for another.
+/// The most passes of one job at a time. While a partition waits for its backups, the pool computes for
+/// another.
 fn slots(grid: &Grid) -> usize {
     grid.inner.shared.pool.threads() + 1
 }
 
-/// Makes one pass over each of the open partitions, while the job's round is running. Takes and returns the time since
-/// which all of its passes have been interrupted.
+/// Makes one pass over each of the open partitions, while the job's round is running. Takes and returns the
+/// time since which all of its passes have been interrupted.
 async fn sweep(
     host: Arc<NodeHost>,
     open: Vec<PartitionId>,

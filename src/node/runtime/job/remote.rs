@@ -1,4 +1,5 @@
-//! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and the pages of backtests.
+//! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and
+//! the pages of backtests.
 
 use std::time::Duration;
 
@@ -134,8 +135,8 @@ fn project(grid: &Grid, wanted: &WantedRow, row: Record) -> Result<Record> {
     Ok(Record::of(row.key(), &projected.finish()?))
 }
 
-/// The first of these rows, in their order, with one call for each node. It ends at the first row that did not fit into its
-/// node's answer.
+/// The first of these rows, in their order, with one call for each node. It ends at the first row that did
+/// not fit into its node's answer.
 pub(super) async fn read_rows(grid: &Grid, wanted: &[WantedRow]) -> Result<Vec<Option<Record>>> {
     let mut found = vec![None; wanted.len()];
     let mut open: Vec<usize> = (0..wanted.len()).collect();

@@ -1,6 +1,7 @@
 //! Starts the verifications that maps have scheduled.
 //!
-//! It keeps no state. After a failover, the next leader of the control group finds in the catalog that one is still due.
+//! It keeps no state. After a failover, the next leader of the control group finds in the catalog that one is
+//! still due.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use embergrid_core::catalog::Command;
 
 /// The interval at which the schedules are checked.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a job was refused, as during a restore. Every attempt is an entry in the control group's log.
+/// The pause after a job was refused, as during a restore. Every attempt is an entry in the control group's
+/// log.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Starts the jobs that are due while this node leads the control group.

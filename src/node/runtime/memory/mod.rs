@@ -93,7 +93,8 @@ fn cached_bytes(shared: &Shared) -> u64 {
     shared.newest_view.load().caches.iter().copied().flat_map(of_map).sum()
 }
 
-/// Adds the largest owners to a partition's refusal for a full node. A partition knows only which nodes are full.
+/// Adds the largest owners to a partition's refusal for a full node. A partition knows only which nodes are
+/// full.
 #[cold]
 pub(super) fn name_largest_owners(shared: &Shared, error: &mut Error) {
     if let Some(ErrorDetail::FullNode(node)) = error.detail.as_deref()

@@ -1,4 +1,5 @@
-//! Pools of instances. An instance keeps data of earlier calls in its memory, so it serves only one map and one user.
+//! Pools of instances. An instance keeps data of earlier calls in its memory, so it serves only one map and
+//! one user.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +26,8 @@ use embergrid_core::{
 
 /// The concurrent calls of one pool, unless the node has more cores.
 const MIN_SLOTS: usize = 8;
-/// The memory to expect of an instance: a usual Rust module, grown as far as one is reused. A small node has fewer slots.
+/// The memory to expect of an instance: a usual Rust module, grown as far as one is reused. A small node has
+/// fewer slots.
 const SLOT_BYTES: usize = 5 << 20;
 /// The longest wait for a slot.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +50,8 @@ pub(super) struct InstancePool {
     idle: Mutex<Vec<Box<Instance>>>,
     slots: Arc<Semaphore>,
     idle_sweeps: AtomicU32,
-    /// A pool gets half of the processors' share at most, so that a faulty module leaves memory for the others.
+    /// A pool gets half of the processors' share at most, so that a faulty module leaves memory for the
+    /// others.
     pub(super) tenant: Tenant,
 }
 
@@ -123,7 +126,8 @@ impl InstancePool {
 }
 
 impl Slot {
-    /// Ends a call, and keeps its instance for the next. If it has lacked memory, its retry gets that of the idle instances.
+    /// Ends a call, and keeps its instance for the next. If it has lacked memory, its retry gets that of the
+    /// idle instances.
     pub(super) fn release(self, result: &Result<ProcessorOutput>, instance: Option<Box<Instance>>) {
         if result.as_ref().is_err_and(|error| error.class == Class::Overloaded) {
             self.pool.drop_idle();

@@ -1,7 +1,7 @@
 //! Entry processors on this node: their modules, their instances, and the calls that have left their worker.
 //!
-//! A worker runs a call itself, for one short slice of fuel, if an instance is idle. Every other call becomes a task
-//! ([`background`]), and holds only its key's lock meanwhile.
+//! A worker runs a call itself, for one short slice of fuel, if an instance is idle. Every other call becomes
+//! a task ([`background`]), and holds only its key's lock meanwhile.
 
 mod background;
 mod instances;
@@ -58,7 +58,8 @@ impl Processors {
         Ok((Processors { modules: RwLock::default(), instances, threads, unfinished }, queue))
     }
 
-    /// Begins a call on the worker's thread. Without a result, it goes on in the background, which posts the result.
+    /// Begins a call on the worker's thread. Without a result, it goes on in the background, which posts the
+    /// result.
     pub(super) fn begin(
         &self,
         partition: PartitionId,

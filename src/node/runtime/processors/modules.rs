@@ -16,8 +16,9 @@ use embergrid_control::try_blocking;
 use embergrid_core::catalog::{Blob, Catalog, Command, ProcessorVersion, Response};
 
 impl Grid {
-    /// Compiles and instantiates a module, stores it on every node that is up, and adds it to the catalog. Returns its version,
-    /// and whether that is new. One trial is enough, because an interpreter behaves alike on all nodes.
+    /// Compiles and instantiates a module, stores it on every node that is up, and adds it to the catalog.
+    /// Returns its version, and whether that is new. One trial is enough, because an interpreter behaves
+    /// alike on all nodes.
     pub async fn deploy_processor(
         &self,
         name: &str,
@@ -54,7 +55,8 @@ impl Processors {
     }
 }
 
-/// Loads the modules that are new in a catalog, and deletes those that it no longer names. A failure is left to [`repair`].
+/// Loads the modules that are new in a catalog, and deletes those that it no longer names. A failure is left
+/// to [`repair`].
 pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
     let modules = &grid.inner.shared.processors.modules;
     let mut unused: BTreeSet<_> = modules.read().keys().copied().collect();
@@ -68,7 +70,8 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
                 .insert(digest, loaded.inspect_err(|error| tracing::error!(processor = %version, "{error}")));
         }
     }
-    // A deploy at this node may have stored the same file again, and this may be its last copy. A later call deletes it then.
+    // A deploy at this node may have stored the same file again, and this may be its last copy. A later call
+    // deletes it then.
     let Ok(_no_deploy) = grid.inner.deploys.turn.try_lock() else { return };
     grid.catalog().processors().versions().for_each(|version| _ = unused.remove(&version.module.digest));
     for digest in unused {

@@ -17,8 +17,8 @@ impl Grid {
     }
 }
 
-/// Loads the reference data that is new in a catalog, and deletes what the catalog no longer names. Scoring does not need it, so
-/// a failure is left to [`repair`].
+/// Loads the reference data that is new in a catalog, and deletes what the catalog no longer names. Scoring
+/// does not need it, so a failure is left to [`repair`].
 pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
     let models = &grid.inner.shared.models;
     let tried = models.references();

@@ -20,7 +20,8 @@ pub trait RowFile: Debug + Send + Sync {
     /// Packs each row by `schema`, and passes it to `take`. Other columns of the file are ignored.
     fn read(&self, schema: &Schema, take: &mut dyn FnMut(Vec<u8>) -> Result<()>) -> Result<()>;
 
-    /// The length of the lists in each of these columns, which must be distinct; none for a column without a list.
+    /// The length of the lists in each of these columns, which must be distinct; none for a column without a
+    /// list.
     fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>>;
 }
 
@@ -29,13 +30,14 @@ pub trait RowFile: Debug + Send + Sync {
 pub struct ReferenceFile {
     /// The rows, with a column for each feature.
     pub rows: Arc<dyn RowFile>,
-    /// Whether they are a default that the user has not asked for: then the deploy succeeds even if they are unfit.
+    /// Whether they are a default that the user has not asked for: then the deploy succeeds even if they are
+    /// unfit.
     pub is_optional: bool,
 }
 
 impl Grid {
-    /// Computes and stores the reference data of a version that is loaded, and names it in the version. Returns a sentence that
-    /// says whether there will be a drift report.
+    /// Computes and stores the reference data of a version that is loaded, and names it in the version.
+    /// Returns a sentence that says whether there will be a drift report.
     pub(in crate::runtime) async fn attach_reference(
         &self,
         version: &mut ModelVersion,

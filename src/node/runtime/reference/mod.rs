@@ -1,4 +1,5 @@
-//! Reference data: computed from sample rows on one node, stored as a blob on every node, and kept in memory beside the models.
+//! Reference data: computed from sample rows on one node, stored as a blob on every node, and kept in memory
+//! beside the models.
 
 mod blobs;
 mod file;

@@ -35,7 +35,8 @@ pub(in crate::runtime) struct RowSample {
 
 /// A sample that has been scored.
 pub(in crate::runtime) struct Scored {
-    /// The features and scores of each row. A row that the model refuses has null scores, as it has when it is written.
+    /// The features and scores of each row. A row that the model refuses has null scores, as it has when it
+    /// is written.
     pub(in crate::runtime) observations: Vec<Vec<Observation>>,
     /// Of the rows that the model takes; if there is none, the reason for one of them.
     pub(in crate::runtime) background: Result<Background>,

@@ -1,15 +1,16 @@
 //! Detects that this node is cut off from partitions that other nodes may still read.
 //!
-//! Such a node sends its clients' subscriptions to another node. A partition whose primary the cluster has marked as down is
-//! another matter: no node can read it, so subscriptions report it and go on. Sinks always do that, because they cannot move.
+//! Such a node sends its clients' subscriptions to another node. A partition whose primary the cluster has
+//! marked as down is another matter: no node can read it, so subscriptions report it and go on. Sinks always
+//! do that, because they cannot move.
 
 use parking_lot::Mutex;
 
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, Result};
 
-/// The number of consecutive observations, a second apart, after which a node counts as cut off. A node that crashes looks the
-/// same until the cluster has marked it as down, which may need an election first.
+/// The number of consecutive observations, a second apart, after which a node counts as cut off. A node that
+/// crashes looks the same until the cluster has marked it as down, which may need an election first.
 const OBSERVATIONS: u32 = 3;
 
 /// The recent observations of this node's reach.

@@ -75,7 +75,8 @@ impl LocalSpec {
 
     /// Passes a request to the feed of a partition on this node.
     ///
-    /// The request is deferred, so that a worker gets those of many subscribers together and handles them within its budget.
+    /// The request is deferred, so that a worker gets those of many subscribers together and handles them
+    /// within its budget.
     fn send(&self, shared: &Shared, partition: PartitionId, request: Request) {
         let LocalSpec { id, kinds, credits, snapshot_credits, .. } = *self;
         let input = match request {
@@ -130,7 +131,8 @@ impl Subscription {
         subscription
     }
 
-    /// Waits until the subscription is certain to cover every later write. With snapshot rows or a token, it is from the start.
+    /// Waits until the subscription is certain to cover every later write. With snapshot rows or a token, it
+    /// is from the start.
     ///
     /// # Errors
     /// As for [`next`](Self::next).
@@ -144,8 +146,8 @@ impl Subscription {
     /// Waits for the next notice. Cancel-safe.
     ///
     /// # Errors
-    /// An error ends the subscription. It is `unavailable` if the subscriber reads too slowly: the last token then resumes
-    /// without a gap.
+    /// An error ends the subscription. It is `unavailable` if the subscriber reads too slowly: the last token
+    /// then resumes without a gap.
     pub async fn next(&mut self) -> Result<Notice> {
         loop {
             if let Some(notice) = self.fan_in.next_notice() {
@@ -173,8 +175,9 @@ impl Subscription {
         Ok(())
     }
 
-    /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and signs the positions of
-    /// all partitions, so call this only when the token is needed. No bookmark repeats a token that this has returned.
+    /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and
+    /// signs the positions of all partitions, so call this only when the token is needed. No bookmark repeats
+    /// a token that this has returned.
     pub fn token(&mut self) -> Option<String> {
         if !self.fan_in.has_token() {
             return None;
@@ -183,14 +186,14 @@ impl Subscription {
         Some(self.partial_token())
     }
 
-    /// A token that exists during a snapshot too, for [`Grid::resubscribe`]. Partitions whose snapshot is unfinished begin it
-    /// again; the others resume after the last notice.
+    /// A token that exists during a snapshot too, for [`Grid::resubscribe`]. Partitions whose snapshot is
+    /// unfinished begin it again; the others resume after the last notice.
     pub fn partial_token(&self) -> String {
         self.encode(self.fan_in.positions())
     }
 
-    /// The token of the positions at which the partitions have begun; `None` until the snapshot is complete. It leaves out the
-    /// progress that some have made while others were unavailable.
+    /// The token of the positions at which the partitions have begun; `None` until the snapshot is complete.
+    /// It leaves out the progress that some have made while others were unavailable.
     pub fn first_token(&self) -> Option<String> {
         self.fan_in.is_complete().then(|| self.encode(self.fan_in.first_positions()))
     }
@@ -221,8 +224,8 @@ impl Subscription {
         self.fan_in.unavailable()
     }
 
-    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the restarts of
-    /// unfinished snapshots.
+    /// The number of times that a partition has missed changes. Unlike [`Notice::Overrun`], it leaves out the
+    /// restarts of unfinished snapshots.
     pub fn overruns(&self) -> u64 {
         self.fan_in.overruns()
     }

@@ -11,7 +11,8 @@ use embergrid_core::{
     filter::RowFilter,
 };
 
-/// The window for the snapshots of a subscription that is opened while the queues of the subscribers are more than half full.
+/// The window for the snapshots of a subscription that is opened while the queues of the subscribers are more
+/// than half full.
 const CROWDED_SNAPSHOT_CREDITS: u32 = 2;
 
 impl Grid {
@@ -36,8 +37,8 @@ impl Grid {
         Ok(self.open_subscription(filter, condition, kinds, start))
     }
 
-    /// Opens a continuous query at the positions of a token, which may be [partial](Subscription::partial_token) and may
-    /// belong to another condition.
+    /// Opens a continuous query at the positions of a token, which may be
+    /// [partial](Subscription::partial_token) and may belong to another condition.
     pub fn resubscribe(
         &self,
         map: &str,
@@ -59,8 +60,9 @@ impl Grid {
         kinds: EventKinds,
         start: Vec<Start>,
     ) -> Subscription {
-        // A snapshot fills the windows of all partitions at once, which is 4 MiB by default. Some dozen of them would exceed
-        // the limit of the queues, and since a snapshot that is cut off starts again, they would cut each other off forever.
+        // A snapshot fills the windows of all partitions at once, which is 4 MiB by default. Some dozen of
+        // them would exceed the limit of the queues, and since a snapshot that is cut off starts again, they
+        // would cut each other off forever.
         let credits = self.inner.options.subscriber_credits;
         let is_crowded = self.inner.shared.subscribers.is_half_full();
         let snapshot_credits = if is_crowded { credits.min(CROWDED_SNAPSHOT_CREDITS) } else { credits };

@@ -124,7 +124,8 @@ impl Queue {
         matches!(self.reader, Reader::Local(_))
     }
 
-    /// Adds an input. It is dropped if the subscriber has been ended, or if it is a check and another one is waiting.
+    /// Adds an input. It is dropped if the subscriber has been ended, or if it is a check and another one is
+    /// waiting.
     pub(super) fn push(&self, input: Input) {
         let mut waiting = self.waiting.lock();
         if waiting.end.is_some() {
@@ -153,8 +154,8 @@ impl Queue {
         Ok(self.next(&mut waiting))
     }
 
-    /// Passes inputs to `receive` until their size reaches `max_bytes`, and returns that size. If some are left, the reader is woken
-    /// again. Fails if the subscriber has been ended.
+    /// Passes inputs to `receive` until their size reaches `max_bytes`, and returns that size. If some are
+    /// left, the reader is woken again. Fails if the subscriber has been ended.
     pub(super) fn take(&self, max_bytes: usize, mut receive: impl FnMut(Input)) -> Result<usize> {
         let mut waiting = self.waiting()?;
         let before = waiting.bytes;
@@ -194,7 +195,8 @@ impl Queue {
         self.waiting.lock().bytes
     }
 
-    /// Ends the subscriber with an error, and drops all queued and future inputs. Its token does not cover them.
+    /// Ends the subscriber with an error, and drops all queued and future inputs. Its token does not cover
+    /// them.
     pub(super) fn end(&self, error: Error) {
         let ended = Waiting { end: Some(error), ..Waiting::default() };
         let waiting = std::mem::replace(&mut *self.waiting.lock(), ended);
@@ -202,7 +204,8 @@ impl Queue {
         self.reader.wake();
     }
 
-    /// Waits until an input may have arrived in a local subscription's empty queue. Only one task may wait at a time.
+    /// Waits until an input may have arrived in a local subscription's empty queue. Only one task may wait at
+    /// a time.
     pub(super) async fn arrived(&self) {
         if let Reader::Local(arrived) = &self.reader {
             arrived.notified().await;

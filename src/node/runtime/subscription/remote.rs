@@ -1,10 +1,11 @@
 //! The calls by which nodes read each other's feeds.
 //!
-//! All subscriptions of one node share a *session* with each other node. The session has at most one [`Change`] and one [`Poll`] in
-//! flight, however many subscriptions there are, so they cannot use up the calls that consensus needs.
+//! All subscriptions of one node share a *session* with each other node. The session has at most one
+//! [`Change`] and one [`Poll`] in flight, however many subscriptions there are, so they cannot use up the
+//! calls that consensus needs.
 //!
-//! Both directions are calls, so every lost request or delivery shows up as a failed call. That ends the session. Its parts are
-//! then opened again in a new one, each after the last position that has arrived.
+//! Both directions are calls, so every lost request or delivery shows up as a failed call. That ends the
+//! session. Its parts are then opened again in a new one, each after the last position that has arrived.
 
 use std::{sync::Arc, time::Duration};
 

@@ -16,8 +16,8 @@ use embergrid_net::Net;
 /// The approximate maximum size of a [`Change`]. It bounds the work that the other node does without a pause.
 const CHANGE_BYTES: usize = 64 << 10;
 
-/// The handle of the task that reads one other node's feeds. The task lasts as long as this node does, and so cannot end while a
-/// command is on its way to it.
+/// The handle of the task that reads one other node's feeds. The task lasts as long as this node does, and so
+/// cannot end while a command is on its way to it.
 #[derive(Clone, Debug)]
 pub(super) struct RemoteFeeds {
     commands: mpsc::UnboundedSender<(SubscriberId, Command)>,

@@ -21,7 +21,8 @@ const EXPIRY_US: u64 = 10_000_000;
 const MAX_SUBSCRIBERS: usize = 65_536;
 /// The approximate maximum size of a poll's response.
 const ANSWER_BYTES: usize = 1 << 20;
-/// The approximate size of one subscriber's turn in a response, so that a snapshot does not hold up the events of others.
+/// The approximate size of one subscriber's turn in a response, so that a snapshot does not hold up the
+/// events of others.
 const TURN_BYTES: usize = 64 << 10;
 
 /// The subscribers that one other node has here.
@@ -34,8 +35,8 @@ pub(super) struct Session {
     polled_us: u64,
 }
 
-/// The local state of a subscriber on another node. It has a new id in each session, so that no session gets the deliveries that
-/// were meant for its predecessor.
+/// The local state of a subscriber on another node. It has a new id in each session, so that no session gets
+/// the deliveries that were meant for its predecessor.
 #[derive(Debug)]
 struct RemoteSubscriber {
     spec: LocalSpec,

@@ -1,7 +1,7 @@
 //! The node's part of the authorization code flow with PKCE (RFC 7636).
 //!
-//! The browser goes to the provider, and checks `state` when it returns. The node redeems the code, so the console connects to no
-//! other origin, and the provider needs no CORS settings.
+//! The browser goes to the provider, and checks `state` when it returns. The node redeems the code, so the
+//! console connects to no other origin, and the provider needs no CORS settings.
 
 use std::net::IpAddr;
 
@@ -69,10 +69,12 @@ impl Service {
         providers.collect()
     }
 
-    /// Redeems a code for the ID token, which the client then sends as its access token. The audit log records the outcome.
+    /// Redeems a code for the ID token, which the client then sends as its access token. The audit log
+    /// records the outcome.
     ///
     /// # Errors
-    /// `unauthenticated` if the provider refuses the code, or its token is not valid here; `unavailable` if it does not answer.
+    /// `unauthenticated` if the provider refuses the code, or its token is not valid here; `unavailable` if
+    /// it does not answer.
     pub async fn log_in(&self, address: Option<IpAddr>, grant: CodeGrant) -> Result<AccessToken> {
         let token = self
             .access
@@ -86,7 +88,8 @@ impl Service {
     }
 }
 
-/// The addresses of the clients whose codes are being redeemed. Anybody can send codes, so one address must not take all places.
+/// The addresses of the clients whose codes are being redeemed. Anybody can send codes, so one address must
+/// not take all places.
 #[derive(Default)]
 pub(super) struct Exchanges(parking_lot::Mutex<Vec<Option<IpAddr>>>);
 

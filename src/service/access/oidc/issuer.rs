@@ -1,6 +1,7 @@
 //! The endpoints and the signing keys of a provider (OpenID Connect Discovery 1.0).
 //!
-//! One task fetches them: at the start, at intervals, and when a token has an unknown key. While the provider is down, the last keys stay in use.
+//! One task fetches them: at the start, at intervals, and when a token has an unknown key. While the provider
+//! is down, the last keys stay in use.
 
 use std::{
     sync::{

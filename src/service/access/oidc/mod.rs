@@ -1,7 +1,7 @@
 //! Logins by OpenID Connect.
 //!
-//! A token is verified at its first request, and its login is cached until the token expires. A login ends earlier if its user's
-//! groups or its provider change, or if its key is withdrawn.
+//! A token is verified at its first request, and its login is cached until the token expires. A login ends
+//! earlier if its user's groups or its provider change, or if its key is withdrawn.
 //!
 //! | module | subject |
 //! |---|---|
@@ -170,7 +170,8 @@ impl Providers {
         issuer
     }
 
-    /// Keeps a client for each provider, so that the keys are at hand when it fails, and ends the logins that are no longer valid.
+    /// Keeps a client for each provider, so that the keys are at hand when it fails, and ends the logins that
+    /// are no longer valid.
     pub(super) async fn follow(self: Arc<Self>) {
         let mut changes = self.grid.follow();
         loop {
@@ -224,8 +225,8 @@ impl Service {
         }
     }
 
-    /// Adds a warning to each new or changed provider whose keys cannot be fetched. It is no refusal: the grants of a provider that
-    /// is down must still be revocable.
+    /// Adds a warning to each new or changed provider whose keys cannot be fetched. It is no refusal: the
+    /// grants of a provider that is down must still be revocable.
     pub(crate) async fn check_providers(&self, after: &Catalog, report: &mut [Applied]) {
         let is_changed =
             |it: &&mut Applied| it.resource.kind == ProviderSpec::KIND && it.outcome != Outcome::Unchanged;

@@ -1,5 +1,5 @@
-//! The signature algorithms for `jsonwebtoken`, by ring. There are only those with public keys: with a shared secret, anyone who
-//! has the provider's public key could sign (RFC 8725, 2.1).
+//! The signature algorithms for `jsonwebtoken`, by ring. There are only those with public keys: with a shared
+//! secret, anyone who has the provider's public key could sign (RFC 8725, 2.1).
 
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind,

@@ -93,7 +93,8 @@ impl<'t> Unverified<'t> {
         Ok(Unverified { text, algorithm: header.alg, key_id: header.kid, issuer })
     }
 
-    /// Checks the signature and the claims. Returns none if none of the keys has signed the token: they may be outdated.
+    /// Checks the signature and the claims. Returns none if none of the keys has signed the token: they may
+    /// be outdated.
     pub(super) fn verify(
         &self,
         provider: &str,
@@ -174,7 +175,8 @@ impl Claims {
         Ok(Verified { user, expires_at, key, nonce: self.name("nonce").map(str::to_owned) })
     }
 
-    /// Refuses a token of another client that names the console among its audiences (OpenID Connect Core, section 3.1.3.7).
+    /// Refuses a token of another client that names the console among its audiences (OpenID Connect Core,
+    /// section 3.1.3.7).
     fn check_party(&self, spec: &ProviderSpec) -> Result<()> {
         let is_listed = |audience: &Value| spec.audiences.iter().any(|listed| audience == listed);
         if self.0.get("azp").is_none_or(|party| *party == spec.client_id)
@@ -216,7 +218,8 @@ impl Claims {
             .filter(|text| (1..=MAX_NAME_BYTES).contains(&text.len()) && !text.contains(char::is_control))
     }
 
-    /// The groups of the user. A token without that claim is refused: it says nothing about the groups, and must not take them away.
+    /// The groups of the user. A token without that claim is refused: it says nothing about the groups, and
+    /// must not take them away.
     fn groups(&self, spec: &ProviderSpec) -> Result<impl Iterator<Item = &str>> {
         let groups = self.list(spec.groups_claim()).ok_or_else(|| {
             lacks(spec.groups_claim())

@@ -48,7 +48,8 @@ pub(super) async fn execute(
     Ok(ForwardedReplies { catalog, memory, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 
-/// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of its operations.
+/// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of
+/// its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
     grid.note_client(batch.session);
     if batch.writes < MIN_BULK_LEN {
@@ -68,8 +69,8 @@ async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch
     None
 }
 
-/// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a malformed batch
-/// changes nothing. Returns their maps, if the sender reads their rows.
+/// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a
+/// malformed batch changes nothing. Returns their maps, if the sender reads their rows.
 fn push_all(
     grid: &Grid,
     executor: &mut LocalExecutor,

@@ -25,7 +25,8 @@ pub(super) use self::outgoing::Forwarder;
 
 /// The maximum size of the operations in one batch. A single operation may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// The maximum size of the replies to one batch, far below the limit of a call. Further operations are refused.
+/// The maximum size of the replies to one batch, far below the limit of a call. Further operations are
+/// refused.
 const REPLY_BYTES: usize = 4 << 20;
 
 /// Operations on partitions that the receiver leads.
@@ -38,7 +39,8 @@ struct ForwardedBatch {
     tenant: Tenant,
     /// The maps that the batch writes to.
     written: BTreeSet<MapId>,
-    /// The number of writes that the client has sent together, to any node; or of its operations in flight, if those are many (rule 12).
+    /// The number of writes that the client has sent together, to any node; or of its operations in flight,
+    /// if those are many (rule 12).
     writes: usize,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
@@ -48,7 +50,8 @@ struct ForwardedBatch {
     needs_rows: bool,
     /// Encoded [`embergrid_client::wire::v1::Op`]s, with the sender's tags.
     ops: Raw,
-    /// The operations with idempotency keys, by tag and in their order. `Op` has no field for their ids, which a client could forge.
+    /// The operations with idempotency keys, by tag and in their order. `Op` has no field for their ids,
+    /// which a client could forge.
     keyed: Vec<(u32, KeyedWrite)>,
 }
 
@@ -61,8 +64,8 @@ impl Call for ForwardedBatch {
     }
 }
 
-/// A catalog version that the sender of a batch did not know. It waits for that only if it cannot read the rows without, because a
-/// node that is cut off from the control group must go on forwarding.
+/// A catalog version that the sender of a batch did not know. It waits for that only if it cannot read the
+/// rows without, because a node that is cut off from the control group must go on forwarding.
 #[derive(Debug, Serialize, Deserialize)]
 struct NewerCatalog {
     version: CatalogVersion,

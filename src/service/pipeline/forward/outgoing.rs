@@ -280,7 +280,8 @@ impl Forwarder {
     }
 }
 
-/// Sends a batch and returns the encoded replies. Only a batch that was never sent is known not to have been executed.
+/// Sends a batch and returns the encoded replies. Only a batch that was never sent is known not to have been
+/// executed.
 async fn send(
     grid: Grid,
     node: NodeId,

@@ -9,7 +9,8 @@ use flate2::bufread::MultiGzDecoder;
 use super::corrupt;
 use embergrid_base::types::{Error, Result};
 
-/// The first byte of Brotli's large-window extension, whose decoder allocates up to 1 GiB. RFC 7932 forbids it.
+/// The first byte of Brotli's large-window extension, whose decoder allocates up to 1 GiB. RFC 7932 forbids
+/// it.
 const LARGE_WINDOW: u8 = 0x11;
 
 /// A codec that is not left to the library.
@@ -84,7 +85,8 @@ fn read_stream(stream: impl Read, limit: usize) -> Result<Vec<u8>> {
     Ok(page)
 }
 
-/// A frame has its decompressed size, and then blocks that each begin with their stored size. Returns the bytes written.
+/// A frame has its decompressed size, and then blocks that each begin with their stored size. Returns the
+/// bytes written.
 fn read_hadoop_frames(mut frames: &[u8], into: &mut [u8]) -> Option<usize> {
     let size = |from: &mut &[u8]| Some(u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?) as usize);
     let mut len = 0;

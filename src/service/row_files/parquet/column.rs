@@ -21,7 +21,8 @@ const DAY_MS: i64 = 86_400_000;
 pub enum Value<'a> {
     /// A value of a type that columns have, or null.
     Scalar(Scalar<'a>),
-    /// A decimal, a UUID, a time of day, an interval or an integer beyond `i64`, to be parsed by the type of its column.
+    /// A decimal, a UUID, a time of day, an interval or an integer beyond `i64`, to be parsed by the type of
+    /// its column.
     Text(&'a str),
 }
 

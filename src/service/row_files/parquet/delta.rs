@@ -1,7 +1,7 @@
 //! Transcodes pages of `DELTA_LENGTH_BYTE_ARRAY` and `DELTA_BYTE_ARRAY` to `PLAIN`.
 //!
-//! The library's decoders allocate by a count that they do not check, and expand shared prefixes without a limit. A failed
-//! allocation would end the process.
+//! The library's decoders allocate by a count that they do not check, and expand shared prefixes without a
+//! limit. A failed allocation would end the process.
 
 use ::parquet::{
     basic::{Encoding, Type},

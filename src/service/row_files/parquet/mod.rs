@@ -11,10 +11,10 @@
 //! | timestamp in any unit, INT96, date | `timestamp`, rounded down to milliseconds | `timestamp` (milliseconds, UTC) |
 //! | list of numbers | vector | vector (list of floats) |
 //!
-//! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps.
-//! A timestamp without a time zone is read as UTC, unless `map load` is given
-//! `--timezone`; a date is its midnight in UTC. Other types are refused only if their column is needed. Both versions of the
-//! format are read, with every codec but LZO. Files are written with Snappy.
+//! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps. A timestamp
+//! without a time zone is read as UTC, unless `map load` is given `--timezone`; a date is its midnight in
+//! UTC. Other types are refused only if their column is needed. Both versions of the format are read, with
+//! every codec but LZO. Files are written with Snappy.
 
 mod codec;
 mod column;
@@ -47,7 +47,8 @@ fn external(error: Error) -> ParquetError {
     ParquetError::External(Box::new(error))
 }
 
-/// Runs a decoder of the library, which panics on some corrupt input. Its state must be dropped after an error.
+/// Runs a decoder of the library, which panics on some corrupt input. Its state must be dropped after an
+/// error.
 fn guarded<T>(decode: impl FnOnce() -> std::result::Result<T, ParquetError>) -> Result<T> {
     match catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(decoded)) => Ok(decoded),

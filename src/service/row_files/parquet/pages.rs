@@ -31,7 +31,8 @@ const MAX_HEADER_BYTES: u64 = 32 << 10;
 pub(super) const MAX_PAGE_BYTES: u64 = 256 << 20;
 /// The maximum size of the pages of all columns that are in use for one batch.
 const MAX_BATCH_BYTES: u64 = 1 << 30;
-/// The maximum size of a fixed-size value. The library allocates it for a whole batch before it looks at the page.
+/// The maximum size of a fixed-size value. The library allocates it for a whole batch before it looks at the
+/// page.
 const MAX_FIXED_BYTES: i32 = 64 << 10;
 /// The size of a decoded entry of a dictionary.
 const ENTRY_BYTES: u64 = 32;

@@ -1,4 +1,5 @@
-//! Paths into lists and maps. Only the leaf column at the end of a path is read, and the keys of the maps on its way.
+//! Paths into lists and maps. Only the leaf column at the end of a path is read, and the keys of the maps on
+//! its way.
 
 use ::parquet::{
     basic::{ConvertedType, Repetition},
@@ -33,8 +34,8 @@ impl Place {
         Place { field, picks: Vec::new() }
     }
 
-    /// Follows steps from a list or a map whose first leaf column is `leaf`, and consumes those that the schema has. `field_of`
-    /// gives the field that has the entries of a leaf.
+    /// Follows steps from a list or a map whose first leaf column is `leaf`, and consumes those that the
+    /// schema has. `field_of` gives the field that has the entries of a leaf.
     pub(super) fn find(
         mut node: &Type,
         mut leaf: usize,
@@ -105,7 +106,8 @@ impl Place {
     }
 }
 
-/// The entries of the item with these indices. An item at depth `d` begins at each repetition level of at most `d`.
+/// The entries of the item with these indices. An item at depth `d` begins at each repetition level of at
+/// most `d`.
 fn item<'a>(cell: &'a Cell, indices: &[usize]) -> Option<&'a [Entry]> {
     let Cell::Entries(entries) = cell else { return None };
     (1_i16..).zip(indices).try_fold(&entries[..], |entries, (depth, index)| {

@@ -92,7 +92,8 @@ impl Footer {
         thrift::check_footer(&bytes)
             .ok_or_else(|| corrupt("its footer is malformed, or its schema too deep or too large"))?;
         let metadata = guarded(|| {
-            // Only `decode_schema` skips the fields before the schema as the check did, and so finds the same one.
+            // Only `decode_schema` skips the fields before the schema as the check did, and so finds the same
+            // one.
             let options =
                 ParquetMetaDataOptions::new().with_schema(ParquetMetaDataReader::decode_schema(&bytes)?);
             ParquetMetaDataReader::decode_metadata_with_options(&bytes, Some(&options))
@@ -124,8 +125,9 @@ impl Footer {
         matches.min_by_key(|(_, field)| field.is_nested).map(|(at, _)| at)
     }
 
-    /// The place that a path leads to from a field; none if the schema has no value there. It consumes the steps through lists, maps
-    /// and their structs, and leaves those that go into a value, such as JSON text. Fails with `invalid` for a corrupt schema.
+    /// The place that a path leads to from a field; none if the schema has no value there. It consumes the
+    /// steps through lists, maps and their structs, and leaves those that go into a value, such as JSON text.
+    /// Fails with `invalid` for a corrupt schema.
     pub fn locate(&mut self, field: usize, steps: &mut &[Step]) -> Result<Option<Place>> {
         let (Form::Collection(node), [_, ..]) = (&self.fields[field].form, *steps) else {
             return Ok(Some(Place::of(field)));
@@ -201,7 +203,8 @@ impl Reader {
         }
     }
 
-    /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows again.
+    /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows
+    /// again.
     pub fn next_batch(&mut self) -> Result<Option<Batch>> {
         if self.row >= self.footer.rows() {
             self.group = None;

@@ -121,7 +121,8 @@ fn no_page_inflates_beyond_its_declared_size() {
             let mut bytes = compressed(compression, version);
             let batch = first_batch(bytes.clone()).unwrap().unwrap();
             assert!(matches!(batch.value(0, 511), Ok(Value::Scalar(Scalar::I64(7)))));
-            // The second field of the first page header is its size, a varint of three bytes. It becomes 1,000.
+            // The second field of the first page header is its size, a varint of three bytes. It becomes
+            // 1,000.
             assert!(bytes[6] == 0x15 && bytes[8] >= 0x80 && bytes[9] < 0x80);
             bytes[7..10].copy_from_slice(&[0xd0, 0x8f, 0]);
             let error = first_batch(bytes).map(drop).unwrap_err();

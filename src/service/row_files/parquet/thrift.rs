@@ -1,8 +1,10 @@
-//! Checks of Thrift metadata (compact protocol) before the library sees it, which trusts sizes and recurses without a limit.
+//! Checks of Thrift metadata (compact protocol) before the library sees it, which trusts sizes and recurses
+//! without a limit.
 
 use Shape::{Binary, Bool, Byte, Int, Size, Struct, Unread};
 
-/// The maximum size of the paths of all columns together. The library copies the names of all its groups for each.
+/// The maximum size of the paths of all columns together. The library copies the names of all its groups for
+/// each.
 const MAX_PATHS_BYTES: u64 = 64 << 20;
 /// The maximum nesting of a schema, and of Thrift values.
 const MAX_DEPTH: usize = 32;
@@ -12,8 +14,9 @@ const BINARY: u8 = 8;
 const LIST: u8 = 9;
 const STRUCT: u8 = 12;
 
-/// The type of a field in `parquet.thrift`. The library reads a field as that type whatever the file declares, so a field of
-/// another type could hide bytes from these checks. The fields of a struct are listed by id, from 1.
+/// The type of a field in `parquet.thrift`. The library reads a field as that type whatever the file
+/// declares, so a field of another type could hide bytes from these checks. The fields of a struct are listed
+/// by id, from 1.
 #[derive(Clone, Copy)]
 enum Shape {
     Bool,
@@ -39,7 +42,8 @@ const DATA_PAGE_V2: Shape = Struct(&[Int, Int, Int, Int, Int, Int, Bool]);
 const PAGE_HEADER: &[Shape] =
     &[Int, Size, Size, Int, Struct(&[Int; 4]), EMPTY, Struct(&[Int, Int, Bool]), DATA_PAGE_V2];
 
-/// The larger of a page's compressed and uncompressed size; `None` if `header` does not begin with a page header.
+/// The larger of a page's compressed and uncompressed size; `None` if `header` does not begin with a page
+/// header.
 pub(super) fn page_size(header: &[u8]) -> Option<u64> {
     let mut max = 0;
     Cursor(header).typed(PAGE_HEADER, &mut |_, size| max = max.max(size))?;
@@ -104,8 +108,8 @@ impl Cursor<'_> {
         }
     }
 
-    /// Reads a struct whose known fields must have their declared types. Visits the id and value of each size, and the
-    /// id and length of each binary.
+    /// Reads a struct whose known fields must have their declared types. Visits the id and value of each
+    /// size, and the id and length of each binary.
     fn typed(&mut self, known: &[Shape], visit: &mut dyn FnMut(u16, u64)) -> Option<()> {
         self.fields(&mut |cursor, id, kind| {
             match (usize::from(id).checked_sub(1).and_then(|at| known.get(at)), kind) {

@@ -20,7 +20,8 @@ const RUN_BYTES: usize = 64 << 20;
 /// A file with more entities at one time is sorted rather than checked.
 const MAX_TIED_ENTITIES: usize = 1 << 16;
 
-/// Checks whether a file is already sorted: times never decrease, nor do the keys of an entity within one time.
+/// Checks whether a file is already sorted: times never decrease, nor do the keys of an entity within one
+/// time.
 pub struct OrderCheck {
     order: EventOrder,
     time_us: i64,
@@ -31,8 +32,8 @@ pub struct OrderCheck {
 }
 
 impl OrderCheck {
-    /// Begins the check of a file against this order. With `spans_entities`, all rows count as those of one entity: in a live load,
-    /// they may meet in context windows (protocol rule 93).
+    /// Begins the check of a file against this order. With `spans_entities`, all rows count as those of one
+    /// entity: in a live load, they may meet in context windows (protocol rule 93).
     pub fn new(order: EventOrder, spans_entities: bool) -> Self {
         OrderCheck { order, time_us: i64::MIN, tied: BTreeMap::new(), spans_entities, is_sorted: true }
     }
@@ -117,7 +118,8 @@ impl Iterator for Sorting {
     }
 }
 
-/// Sorts numbered rows of any encoding into the order of their events. Errors are those of its temporary files.
+/// Sorts numbered rows of any encoding into the order of their events. Errors are those of its temporary
+/// files.
 pub struct EventSorter {
     by_key: Sorter<ByKey>,
     by_time: Sorter<ByTime>,
@@ -129,7 +131,8 @@ impl EventSorter {
         EventSorter { by_key: Sorter::new(run_bytes, directory), by_time: Sorter::new(run_bytes, directory) }
     }
 
-    /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its key.
+    /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its
+    /// key.
     pub fn push(
         &mut self,
         SortKey { time_us, key }: SortKey,

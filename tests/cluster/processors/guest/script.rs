@@ -1,4 +1,5 @@
-//! A processor for tests: takes a list of steps, and returns the list of their results. `models/processors/build` builds it.
+//! A processor for tests: takes a list of steps, and returns the list of their results.
+//! `models/processors/build` builds it.
 
 use std::{collections::BTreeMap, hint::black_box};
 

@@ -1,8 +1,8 @@
-//! All of it at once, for minutes, as a seed has it: what takes a node away overlaps with what disturbs the network and the
-//! clocks. The nodes reach each other by way of a relay.
+//! All of it at once, for minutes, as a seed has it: what takes a node away overlaps with what disturbs the
+//! network and the clocks. The nodes reach each other by way of a relay.
 //!
-//! One thing at a time takes a node's rows away, until every partition has all its copies again: more than that no grid in
-//! memory survives. Everything else overlaps with it and with each other.
+//! One thing at a time takes a node's rows away, until every partition has all its copies again: more than
+//! that no grid in memory survives. Everything else overlaps with it and with each other.
 
 mod blow;
 mod storm;

@@ -1,4 +1,5 @@
-//! Calls of the processor: on the few keys that other clients write too, and on more that mostly wait for jobs.
+//! Calls of the processor: on the few keys that other clients write too, and on more that mostly wait for
+//! jobs.
 
 use embergrid_base::types::{Error, Key};
 use embergrid_core::partition::{Op, Outcome};

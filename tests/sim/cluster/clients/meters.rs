@@ -1,4 +1,5 @@
-//! Meters: they write the rows that the source writes, so that its records meet key locks and the events of others.
+//! Meters: they write the rows that the source writes, so that its records meet key locks and the events of
+//! others.
 
 use embergrid_base::types::{Error, Key};
 use embergrid_core::partition::{Op, Outcome, PutMode};

@@ -1,5 +1,5 @@
-//! Rows that a model scores when they are written: without its score one is refused in the first map, and stored in the
-//! second; in the third none waits for it.
+//! Rows that a model scores when they are written: without its score one is refused in the first map, and
+//! stored in the second; in the third none waits for it.
 
 use std::sync::Arc;
 

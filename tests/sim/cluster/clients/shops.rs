@@ -1,5 +1,5 @@
-//! Shops: bursts of purchases, most of them at one hot merchant; history, repeats, labels and dry runs; and writes of the customers that
-//! purchases look up.
+//! Shops: bursts of purchases, most of them at one hot merchant; history, repeats, labels and dry runs; and
+//! writes of the customers that purchases look up.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::grid;
 use crate::purchases::{self, DIGITS, Purchase};
 
 const CUSTOMERS: u64 = 6;
-/// The slots of the entities that are in use at a time. Each entity gives way to the next when its digits are used up.
+/// The slots of the entities that are in use at a time. Each entity gives way to the next when its digits are
+/// used up.
 const HOT_MERCHANT: u64 = 0;
 const MERCHANTS: (u64, u64) = (1, 6);
 const DEVICES: (u64, u64) = (10, 18);
@@ -99,7 +100,8 @@ impl Shop {
         self.recent.get_mut(index as usize)
     }
 
-    /// Sets a label, perhaps again, or takes it back. A few reversals also try to change the loss that the label has fixed.
+    /// Sets a label, perhaps again, or takes it back. A few reversals also try to change the loss that the
+    /// label has fixed.
     fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
         let again = self.labelled.take().filter(|_| desk.dice.percent(50));
         let key = again.or_else(|| Some(self.any(desk)?.0.clone()))?;
@@ -116,8 +118,8 @@ impl Shop {
         Some((key, Op::Patch(patch)))
     }
 
-    /// A purchase without its label, perhaps with another amount or customer, which is a conflict. It is repeated once at most: where
-    /// its row was lost it is a new event, and a digit holds no more than 3.
+    /// A purchase without its label, perhaps with another amount or customer, which is a conflict. It is
+    /// repeated once at most: where its row was lost it is a new event, and a digit holds no more than 3.
     fn repeat(&mut self, desk: &mut Desk<'_>) -> Option<(Key, Purchase)> {
         let (key, first, is_repeated) = self.any(desk)?;
         let amount = first.amount + i64::from(desk.dice.percent(25));
@@ -169,7 +171,8 @@ fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
     (Key::new(id, Some(purchase.card.to_string().as_bytes())).unwrap(), purchase)
 }
 
-/// Moves a purchase some minutes back. Its time and that of its label are whole minutes, so that many events tie.
+/// Moves a purchase some minutes back. Its time and that of its label are whole minutes, so that many events
+/// tie.
 fn history(desk: &mut Desk<'_>, live: Purchase) -> Purchase {
     let minute = live.time.0 / 60_000 - 2 - desk.dice.below(3) as i64;
     let fraud_at = desk.dice.percent(30).then_some(Timestamp((minute + 1) * 60_000));

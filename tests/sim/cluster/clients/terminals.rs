@@ -1,5 +1,5 @@
-//! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future; repeats,
-//! amendments that must conflict, and removals; dry runs and reads of features.
+//! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future;
+//! repeats, amendments that must conflict, and removals; dry runs and reads of features.
 
 use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
 use embergrid_core::catalog::MapKind;
@@ -58,7 +58,8 @@ impl Work for Terminal {
         let map = grid::map_id(view, payments::MAP);
         // It never hears of the features that are added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
-        // After an expiry, most added features of the partition are missing. The other partitions show their values.
+        // After an expiry, most added features of the partition are missing. The other partitions show their
+        // values.
         let ttl = (dice.percent(40) && oracles.partition_of(&key).0.is_multiple_of(2))
             .then(|| Ttl { ms: dice.between(1, 500) });
         let put = |mode| Op::Put { value: payment.pack(&schemas[0]).into(), mode, want_old: false, ttl };

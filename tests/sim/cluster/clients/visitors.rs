@@ -1,4 +1,5 @@
-//! Visitors: cards that share devices and shops. They write their last visit again, or remove it, and know nothing of erasures.
+//! Visitors: cards that share devices and shops. They write their last visit again, or remove it, and know
+//! nothing of erasures.
 
 use embergrid_base::row::{Builder, Scalar};
 use embergrid_base::types::{Error, Key, KeyRef};

@@ -1,5 +1,5 @@
-//! Holders are left alone with a partition, by backups that hear them and get nothing from them; and then they are cut off,
-//! together with some of those who use them, while others take over.
+//! Holders are left alone with a partition, by backups that hear them and get nothing from them; and then
+//! they are cut off, together with some of those who use them, while others take over.
 
 use embergrid_base::types::{NodeId, PartitionId};
 use embergrid_core::catalog::{Command, Step};
@@ -57,8 +57,8 @@ impl World {
         self.say(|| format!("node {node} is cut off, with {company:?} and client {client}"));
     }
 
-    /// A holder that is silent is to be replaced: before that takes effect, whoever leads hears it once more. How long
-    /// it must take to be applied then, in microseconds.
+    /// A holder that is silent is to be replaced: before that takes effect, whoever leads hears it once more.
+    /// How long it must take to be applied then, in microseconds.
     pub(super) fn glimpse(&mut self, command: &Command, leader: NodeId, for_us: u64) -> Option<u64> {
         let Command::Configure(changes) = command else { return None };
         let promoted = changes.iter().filter(|change| matches!(change.step, Step::Promote { .. }));

@@ -1,4 +1,5 @@
-//! Leaders of the control group are deposed, also in the midst of something; outcomes are lost; models are replaced.
+//! Leaders of the control group are deposed, also in the midst of something; outcomes are lost; models are
+//! replaced.
 
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Command, ConfigurationChange, Step};
@@ -18,7 +19,8 @@ pub(crate) enum Ambush {
     Hush,
     /// A row is looked up, and the node stands still before it looks at the lease.
     Stall { pause_us: u64 },
-    /// The leader has taken the replacement of a silent holder, and hears that one for so long before it takes effect.
+    /// The leader has taken the replacement of a silent holder, and hears that one for so long before it
+    /// takes effect.
     Glimpse { for_us: u64 },
 }
 

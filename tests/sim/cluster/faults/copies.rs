@@ -1,4 +1,5 @@
-//! Disks that are well-formed and behind: an older copy is put back, whole or in part, or a log is cut short after its sync.
+//! Disks that are well-formed and behind: an older copy is put back, whole or in part, or a log is cut short
+//! after its sync.
 
 use embergrid_base::types::{NodeId, PartitionId};
 use embergrid_core::catalog::{Configuration, Replica};
@@ -34,8 +35,8 @@ impl World {
         Some(format!("node {node} is killed, and {what}"))
     }
 
-    /// A node starts from an older copy of its whole folder, which only the other replicas can tell (protocol rule 46). If it does
-    /// so at once, it is a clone that takes the place of its original.
+    /// A node starts from an older copy of its whole folder, which only the other replicas can tell (protocol
+    /// rule 46). If it does so at once, it is a clone that takes the place of its original.
     fn put_back_folder(&mut self, node: NodeId, dice: &mut Dice) -> Option<String> {
         if !self.may_be_behind(node) || !self.machine(node).disk.0.lock().put_back_copy() {
             return None;

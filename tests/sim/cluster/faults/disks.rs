@@ -58,7 +58,8 @@ impl World {
         format!("all nodes are killed, and {percent} % of their machines lose power")
     }
 
-    /// The oracle of rolling features knows one generation, so no loss is risked there, nor beside a folder that is behind.
+    /// The oracle of rolling features knows one generation, so no loss is risked there, nor beside a folder
+    /// that is behind.
     pub(super) fn cut_power(&mut self, node: NodeId, roll: u64) {
         let may_lose = self.durability == Durability::Async;
         if !(may_lose && (self.plan.rolling || self.is_one_behind())) {

@@ -42,7 +42,8 @@ impl World {
         if !self.plan.has(number) {
             return Ok(());
         }
-        // A single writer stands still while any partition is down, so most of its troubles are ones that take none down.
+        // A single writer stands still while any partition is down, so most of its troubles are ones that
+        // take none down.
         let what = if self.plan.only_moves || (self.has_one_writer() && dice.percent(70)) {
             self.move_something(&mut dice)
         } else if self.plan.durable && dice.percent(22) {

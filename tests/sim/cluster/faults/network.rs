@@ -27,7 +27,8 @@ impl World {
         let to = self.any_node(dice);
         let both_ways = dice.percent(50);
         let mut for_us = lasts_us(dice);
-        // Some last through many other troubles, so that these meet a node that is drained because of the link.
+        // Some last through many other troubles, so that these meet a node that is drained because of the
+        // link.
         if dice.percent(30) {
             for_us = dice.between(3_000_000, 10_000_000);
         }

@@ -23,8 +23,8 @@ impl World {
         Some(format!("node {node} crashes, and is back after {back_us} us"))
     }
 
-    /// A primary is heard by some no longer, and then by nobody: the others have not got the same of it. And one of these may
-    /// not be heard by another, while it takes over.
+    /// A primary is heard by some no longer, and then by nobody: the others have not got the same of it. And
+    /// one of these may not be heard by another, while it takes over.
     pub(super) fn maim(&mut self, dice: &mut Dice) -> Option<String> {
         let partition = PartitionId(dice.below(u64::from(PARTITIONS)) as u16);
         let held = self.control.latest().configuration(partition)?;
@@ -123,7 +123,8 @@ impl World {
         format!("node {node} restarts, and node {second} crashes after {after_us} us")
     }
 
-    /// The process ends if nobody needs its node, as far as that one knows, or when it has waited for so long.
+    /// The process ends if nobody needs its node, as far as that one knows, or when it has waited for so
+    /// long.
     pub(in crate::cluster) fn stop(
         &mut self,
         node: NodeId,

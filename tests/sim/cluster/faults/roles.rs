@@ -1,4 +1,5 @@
-//! Primaries change for no reason, again and again; and nodes fail at the very moment in which a change takes effect.
+//! Primaries change for no reason, again and again; and nodes fail at the very moment in which a change takes
+//! effect.
 
 use embergrid_base::types::{JoinId, PartitionId};
 use embergrid_core::catalog::{Command, ConfigurationChange, Step};
@@ -8,7 +9,8 @@ use crate::cluster::events::Event;
 use crate::cluster::world::{PARTITIONS, World};
 use crate::dice::Dice;
 
-/// What goes wrong with a change is numbered from here on, by the place of the change in the control group's log.
+/// What goes wrong with a change is numbered from here on, by the place of the change in the control group's
+/// log.
 const STRIKES: u32 = 1 << 24;
 
 /// The primary of a partition is to hand its role to a backup, and that one soon to another.
@@ -54,7 +56,8 @@ impl World {
         self.order(Command::Configure(vec![change]));
     }
 
-    /// A change that somebody asked for takes effect: something may go wrong with who asked, at this very moment.
+    /// A change that somebody asked for takes effect: something may go wrong with who asked, at this very
+    /// moment.
     pub(in crate::cluster) fn strike(&mut self, by: Asker, index: usize) {
         let Asker::Primaries(node, ..) = by else { return };
         let number = STRIKES + index as u32;

@@ -1,5 +1,5 @@
-//! "An acknowledged write is never lost": what a client is told is what is committed; what was added to a set is there in
-//! the end, and what was removed from it is not.
+//! "An acknowledged write is never lost": what a client is told is what is committed; what was added to a set
+//! is there in the end, and what was removed from it is not.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,9 @@ use embergrid_base::types::{Class, Error, Key, RequestId};
 use super::{History, Verdict, ensure, purges};
 use crate::cluster::draft::{Done, What};
 
-/// An answer to a write has reached its client. Nothing is recorded of what was refused for the moment, nor of the missed deadline
-/// of a write with a key. A client whose session was evicted is told that the outcome is unknown.
+/// An answer to a write has reached its client. Nothing is recorded of what was refused for the moment, nor
+/// of the missed deadline of a write with a key. A client whose session was evicted is told that the outcome
+/// is unknown.
 pub(crate) fn told(history: &History, id: RequestId, answer: &Result<Done, Error>) -> Verdict {
     let told = match answer {
         Ok(Done { what: What::Written(outcome), .. }) => Ok(outcome),

@@ -24,8 +24,8 @@ pub(crate) fn is_whole(catalog: &Catalog, held: &Configuration) -> bool {
     (fewest..=wanted).contains(&held.in_sync.len()) && held.learners.is_empty() && held.successor.is_none()
 }
 
-/// A replica that was one too many has gone: "no partition is left with fewer replicas in sync than it has, unless it has more
-/// than wanted".
+/// A replica that was one too many has gone: "no partition is left with fewer replicas in sync than it has,
+/// unless it has more than wanted".
 pub(crate) fn retired(catalog: &Catalog, held: &Configuration) -> Verdict {
     ensure(held.in_sync.len() >= catalog.replicas_wanted(), || {
         format!("a move takes a copy that is needed: {held:?}")

@@ -1,4 +1,5 @@
-//! A later score was computed from the earlier score that its row has, or the row says that it lacks it (protocol rule 102).
+//! A later score was computed from the earlier score that its row has, or the row says that it lacks it
+//! (protocol rule 102).
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_core::binding::ScoreValue;

@@ -1,6 +1,7 @@
-//! "An acknowledged write is never lost" while one member of the in-sync set survives: whoever may be promoted holds all that is
-//! committed. This looks at every entry when it is committed and at every configuration when it begins, whether or not
-//! anybody is promoted. A restarted replica counts once it takes itself for verified.
+//! "An acknowledged write is never lost" while one member of the in-sync set survives: whoever may be
+//! promoted holds all that is committed. This looks at every entry when it is committed and at every
+//! configuration when it begins, whether or not anybody is promoted. A restarted replica counts once it takes
+//! itself for verified.
 
 use embergrid_base::types::Position;
 use embergrid_core::catalog::{Configuration, Replica};

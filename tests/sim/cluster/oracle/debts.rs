@@ -1,5 +1,5 @@
-//! A row that was stored without its score says so to every replica, and whoever leads its partition sees to the score
-//! (protocol rule 23): in the end no row says so any more.
+//! A row that was stored without its score says so to every replica, and whoever leads its partition sees to
+//! the score (protocol rule 23): in the end no row says so any more.
 
 use embergrid_core::store::Record;
 

@@ -1,5 +1,6 @@
-//! A write is decided by the revision that is in force at its entry, over the score that commits with it. Neither a later score
-//! nor a write that changes no input changes the decision, nor a job that is not told to (protocol rule 78).
+//! A write is decided by the revision that is in force at its entry, over the score that commits with it.
+//! Neither a later score nor a write that changes no input changes the decision, nor a job that is not told
+//! to (protocol rule 78).
 
 use embergrid_core::partition::{Change, Entry};
 use embergrid_core::store::Record;
@@ -36,7 +37,8 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
     ensure(stored(new) == expected, || format!("the decision is {:?}, not {expected:?}", stored(new)))
 }
 
-/// Checks the write of a job that must keep the decision and its score, and mark them as stale; none for any other change.
+/// Checks the write of a job that must keep the decision and its score, and mark them as stale; none for any
+/// other change.
 pub(super) fn check_job(of: &Timeline, change: &Change, entry: &Entry) -> Option<Verdict> {
     let Change::Put { map, old: Some(old), new } = change else { return None };
     let view = of.view.maps.get(map)?;

@@ -1,5 +1,5 @@
-//! Every entry is explained by one request or by the passing of time: it does what was asked for over the row as it was,
-//! and answers accordingly.
+//! Every entry is explained by one request or by the passing of time: it does what was asked for over the row
+//! as it was, and answers accordingly.
 
 use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
 use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl, WindowChange};

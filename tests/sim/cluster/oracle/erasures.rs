@@ -1,4 +1,5 @@
-//! "An erased address is nowhere, and nothing else is lost" (rule 95). The oracle searches bytes, and knows nothing of origins.
+//! "An erased address is nowhere, and nothing else is lost" (rule 95). The oracle searches bytes, and knows
+//! nothing of origins.
 
 use std::collections::{BTreeMap, BTreeSet};
 

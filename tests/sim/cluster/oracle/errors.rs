@@ -12,8 +12,8 @@ pub(super) fn may_be_stale(history: &History, sent_us: u64) -> bool {
     history.lost_us().is_some_and(|lost_us| sent_us <= lost_us + LEASE_US)
 }
 
-/// A row is read, in that epoch. True if what was found must be what is committed: a holder that was removed, and whose
-/// lease has yet to end, may answer for a generation that was given up meanwhile.
+/// A row is read, in that epoch. True if what was found must be what is committed: a holder that was removed,
+/// and whose lease has yet to end, may answer for a generation that was given up meanwhile.
 pub(crate) fn is_read(history: &History, epoch: Epoch, now_us: u64) -> Result<bool, String> {
     let is_current = epoch >= history.since_epoch();
     let is_over = history.lost_us().is_some_and(|lost_us| lost_us + LEASE_US < now_us);

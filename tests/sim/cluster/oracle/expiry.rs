@@ -1,5 +1,6 @@
-//! A row is there until an entry says that it has expired, and that is a second after its time at the latest (protocol
-//! rule 24). That reads go by the entry alone is in `reads`, that the entry is not early in `effects`.
+//! A row is there until an entry says that it has expired, and that is a second after its time at the latest
+//! (protocol rule 24). That reads go by the entry alone is in `reads`, that the entry is not early in
+//! `effects`.
 
 use embergrid_base::types::Timestamp;
 

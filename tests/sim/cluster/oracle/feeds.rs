@@ -1,5 +1,5 @@
-//! "A subscription sees every committed change of a partition once, in order, across failover and reconnect", from its
-//! token on, if that is within retention; "else an explicit overrun, then a fresh snapshot".
+//! "A subscription sees every committed change of a partition once, in order, across failover and reconnect",
+//! from its token on, if that is within retention; "else an explicit overrun, then a fresh snapshot".
 
 use std::collections::BTreeMap;
 
@@ -111,7 +111,8 @@ impl Follower {
             }
             Message::Changes { after, upto, events } => {
                 if let Place::Now(committed, asked) = self.place {
-                    // A part that opens late goes by the time, which a change just before the subscription may share.
+                    // A part that opens late goes by the time, which a change just before the subscription
+                    // may share.
                     let timeline = timeline(history, *after)?;
                     let next = timeline.entries.get(timeline.upto(after.seq).len());
                     ensure(

@@ -1,5 +1,5 @@
-//! The one history of a partition: what is committed anywhere is committed everywhere, once, and for ever. The other
-//! oracles stand on it.
+//! The one history of a partition: what is committed anywhere is committed everywhere, once, and for ever.
+//! The other oracles stand on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! "The latest row of a card shows its newest event, and each silence is reported once, and no other" (protocol rule 101). That no
-//! report stays away is in `expiry`.
+//! "The latest row of a card shows its newest event, and each silence is reported once, and no other"
+//! (protocol rule 101). That no report stays away is in `expiry`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -108,7 +108,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the card if its row changes, as do the next two. An older event may be taken only behind a time that was replaced.
+    /// Returns the card if its row changes, as do the next two. An older event may be taken only behind a
+    /// time that was replaced.
     fn take_event(&mut self, key: &[u8], row: RowRef<'_>, now: Timestamp, is_taken: bool) -> Option<i64> {
         let Payment { card, time, .. } = Payment::of(row);
         let is_older = self.cards.get(&card).is_some_and(|newest| newest.shown.event.0 > time);

@@ -1,5 +1,5 @@
-//! "Operations on one key are linearizable": whoever may be read at a moment has all that is committed by then. This looks at
-//! every moment in which something is committed, whether or not anybody happens to read.
+//! "Operations on one key are linearizable": whoever may be read at a moment has all that is committed by
+//! then. This looks at every moment in which something is committed, whether or not anybody happens to read.
 
 use embergrid_base::types::NodeId;
 use embergrid_core::partition::{Core, Entry};
@@ -21,7 +21,8 @@ pub(crate) fn check(entry: &Entry, node: NodeId, core: &Core) -> Verdict {
     })
 }
 
-/// No lease outlasts its grant (rules 15 and 89): by the time that a backup could take over, its primary may no longer be read.
+/// No lease outlasts its grant (rules 15 and 89): by the time that a backup could take over, its primary may
+/// no longer be read.
 pub(crate) fn check_grant(primary: (&Core, &Clock), backup: (&Core, &Clock), now_us: u64) -> Verdict {
     let free_us = backup.1.true_us(backup.0.granted_until_us()).max(now_us);
     ensure(primary.0.reader().check(primary.1.mono_us(free_us)).is_err(), || {

@@ -1,4 +1,5 @@
-//! A primary and its backup make progress, whatever becomes of the partitions that share their link (rules 3, 20, 88 and 89):
+//! A primary and its backup make progress, whatever becomes of the partitions that share their link (rules 3,
+//! 20, 88 and 89):
 //!
 //! - while nothing disturbs the two, the backup soon applies what is committed, and their rows are compared;
 //! - a partition that cannot commit soon goes on with frames, so that it holds up no other;
@@ -32,11 +33,13 @@ pub(crate) struct Links {
 struct Route {
     /// Until then some were lost or late.
     disturbed_us: u64,
-    /// By partition: the last message from its worker, its last frame of entries or heartbeats, and its last checksum.
+    /// By partition: the last message from its worker, its last frame of entries or heartbeats, and its last
+    /// checksum.
     heard_us: [u64; PARTITIONS as usize],
     framed_us: [u64; PARTITIONS as usize],
     compared_us: [u64; PARTITIONS as usize],
-    /// By partition: the last request for a checksum that came after a later commit mark, which took the other channel.
+    /// By partition: the last request for a checksum that came after a later commit mark, which took the
+    /// other channel.
     overtaken_us: [u64; PARTITIONS as usize],
 }
 

@@ -1,6 +1,6 @@
-//! "An acknowledged write is never lost", and "operations on one key are linearizable", of lists to which clients append:
-//! whatever anybody saw of a list is the beginning of what it is in the end, what is seen later is no shorter, and every
-//! item that was acknowledged is there, once.
+//! "An acknowledged write is never lost", and "operations on one key are linearizable", of lists to which
+//! clients append: whatever anybody saw of a list is the beginning of what it is in the end, what is seen
+//! later is no shorter, and every item that was acknowledged is there, once.
 
 use std::collections::BTreeMap;
 

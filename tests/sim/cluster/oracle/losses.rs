@@ -1,4 +1,5 @@
-//! A partition is given up only when everybody who had its rows has restarted without all of them: nothing else waives a promise.
+//! A partition is given up only when everybody who had its rows has restarted without all of them: nothing
+//! else waives a promise.
 
 use embergrid_base::types::PartitionId;
 use embergrid_core::catalog::{Configuration, FormerHolder, Replica};

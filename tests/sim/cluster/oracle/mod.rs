@@ -1,5 +1,5 @@
-//! What must hold, each promise in a file of its own. They see what leaves the replicas and what reaches the clients, and
-//! nothing of how it is done.
+//! What must hold, each promise in a file of its own. They see what leaves the replicas and what reaches the
+//! clients, and nothing of how it is done.
 
 pub(crate) mod acknowledged;
 pub(crate) mod balance;

@@ -1,5 +1,5 @@
-//! "A request takes effect at most once, however often it is retried": no history answers a request twice, and counters
-//! that clients raise come to what they were told.
+//! "A request takes effect at most once, however often it is retried": no history answers a request twice,
+//! and counters that clients raise come to what they were told.
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,9 @@
 //! 2. Each event counts once.
 //! 3. A copy of a feature, whenever it is added, equals the served feature or is missing.
 //!
-//! The first two are checked at every entry. The third is checked in the end, because only then is it known whether a partition
-//! has lost entries, and by the first a value that a backfill has stored is still there, unless its row has expired.
+//! The first two are checked at every entry. The third is checked in the end, because only then is it known
+//! whether a partition has lost entries, and by the first a value that a backfill has stored is still there,
+//! unless its row has expired.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,8 @@ const BOOKKEEPING: [&str; 3] = [BACKFILL, LABELS_SENT, LABELS_ADMITTED];
 pub(crate) struct Ledger {
     /// The time and the amount of each card's events, in the order of their admission.
     cards: BTreeMap<i64, Vec<(i64, i64)>>,
-    /// The last version of each row that a key has had. A key has several rows only if it was inserted again after an expiry.
+    /// The last version of each row that a key has had. A key has several rows only if it was inserted again
+    /// after an expiry.
     rows: BTreeMap<Key, Vec<Record>>,
 }
 
@@ -131,7 +133,8 @@ impl Oracles {
             })?;
         }
 
-        // A partition that has lost entries reads their records again, and the merchants then count those twice.
+        // A partition that has lost entries reads their records again, and the merchants then count those
+        // twice.
         let compares_merchants = setup.has_one_writer && !self.partitions.iter().any(History::is_waived);
         let map = grid::map_id(view, orders::MAP);
         for (key, records) in stored {
@@ -152,7 +155,8 @@ impl Oracles {
             for row in rows {
                 seen.equal_copies += check_copies(row, &CARD_FEATURES, &mut seen.missing_copies)?;
 
-                // A row that has missed a read was served no value to compare with, and the rows of a snapshot are in flight together.
+                // A row that has missed a read was served no value to compare with, and the rows of a
+                // snapshot are in flight together.
                 if compares_merchants && value(row, CONTEXT) == Scalar::Str("served") && !event.is_of_snapshot
                 {
                     for features in [&SALES_FEATURES, &FRAUD_FEATURES] {
@@ -182,7 +186,8 @@ fn check_labels(event: &Event, row: RowRef<'_>) -> Verdict {
     ensure(follows, || format!("{row:?} lacks the last labels of {event:?}"))
 }
 
-/// Returns the number of copies that equal their served feature, and counts the others, which must be missing.
+/// Returns the number of copies that equal their served feature, and counts the others, which must be
+/// missing.
 fn check_copies(row: RowRef<'_>, features: &[(&str, &str)], missing: &mut u64) -> Result<u64, String> {
     let mut equal = 0;
     for (feature, _) in features {

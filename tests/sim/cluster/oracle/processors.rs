@@ -1,5 +1,5 @@
-//! A processor sees the row that its write replaces (protocol rule 82), and a job updates each row that exists and matches
-//! throughout exactly once (rule 83).
+//! A processor sees the row that its write replaces (protocol rule 82), and a job updates each row that
+//! exists and matches throughout exactly once (rule 83).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! "After a purge, no file has a row that was replaced or removed before it", and only the answers from before it change (rule 96).
+//! "After a purge, no file has a row that was replaced or removed before it", and only the answers from
+//! before it change (rule 96).
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +16,8 @@ use crate::cluster::draft::{Done, What};
 
 const PURGED: &str = "an erasure has purged";
 
-/// The packed rows that entries have replaced or removed, by the entries' maps and catalog versions. Its version makes each unique.
+/// The packed rows that entries have replaced or removed, by the entries' maps and catalog versions. Its
+/// version makes each unique.
 pub(crate) fn dead_rows(
     of: &Timeline,
     is_purged: impl Fn(MapId, CatalogVersion) -> bool,

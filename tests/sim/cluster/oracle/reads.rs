@@ -1,5 +1,6 @@
-//! "Operations on one key are linearizable": a read that a lease covers gives the row as it was committed when it was
-//! looked up, wherever that was. (That there is one order for each key is `linear.rs`, from what clients saw alone.)
+//! "Operations on one key are linearizable": a read that a lease covers gives the row as it was committed
+//! when it was looked up, wherever that was. (That there is one order for each key is `linear.rs`, from what
+//! clients saw alone.)
 
 use embergrid_base::types::{MapId, NodeId};
 use embergrid_core::store::Record;

@@ -1,5 +1,6 @@
-//! A selected row is marked when its score commits. An entry of its own replaces the mark by the reasons of this very row, by
-//! the revision that has scored it. Writes that keep the score keep mark and reasons (protocol rule 79).
+//! A selected row is marked when its score commits. An entry of its own replaces the mark by the reasons of
+//! this very row, by the revision that has scored it. Writes that keep the score keep mark and reasons
+//! (protocol rule 79).
 
 use embergrid_base::row::RowRef;
 use embergrid_core::partition::Change;

@@ -1,4 +1,5 @@
-//! A recovery takes the newest copy that the disks of the in-sync replicas had, and no version recurs (protocol rules 41 and 42).
+//! A recovery takes the newest copy that the disks of the in-sync replicas had, and no version recurs
+//! (protocol rules 41 and 42).
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! "A planned restart moves no replica" (protocol rule 48), unless a partition could not commit or a second node fails.
+//! "A planned restart moves no replica" (protocol rule 48), unless a partition could not commit or a second
+//! node fails.
 
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Step};

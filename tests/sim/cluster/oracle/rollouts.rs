@@ -1,5 +1,5 @@
-//! A candidate serves only the rows of its canary, on whichever node. A step ends only by its own rows, and a rollback is final
-//! (protocol rules 80 and 81).
+//! A candidate serves only the rows of its canary, on whichever node. A step ends only by its own rows, and a
+//! rollback is final (protocol rules 80 and 81).
 
 use embergrid_base::row::RowRef;
 use embergrid_base::types::Key;
@@ -11,7 +11,8 @@ use embergrid_core::store::Record;
 use super::super::seen::Seen;
 use super::{Verdict, ensure};
 
-/// The candidate, if the canary has this row. The stable revision may serve it too, because simulated models fail at random.
+/// The candidate, if the canary has this row. The stable revision may serve it too, because simulated models
+/// fail at random.
 pub(super) fn assigned<'a>(view: &'a MapView, record: &Record) -> Option<&'a Compiled> {
     let candidate = view.candidate.as_ref()?;
     let key = Key::from_packed(record.key()).ok()?;

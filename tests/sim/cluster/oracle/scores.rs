@@ -1,6 +1,6 @@
-//! "A score and the row it was computed from commit together or not at all": the score that a row carries is of this very
-//! row, by the version of the model that its lineage names; or the row says that it lacks it. A write that changes no input
-//! keeps the score (protocol rule 57).
+//! "A score and the row it was computed from commit together or not at all": the score that a row carries is
+//! of this very row, by the version of the model that its lineage names; or the row says that it lacks it. A
+//! write that changes no input keeps the score (protocol rule 57).
 
 use embergrid_base::row::RowRef;
 use embergrid_base::types::{MapId, RowVersion};
@@ -31,7 +31,8 @@ pub(super) fn is_of_job(of: &Timeline, change: &Change) -> bool {
     job(new).is_some() && job(new) != job(old) && kept(old) == kept(new)
 }
 
-/// A scoring job that reports a partition has scored each row that nobody has written since its barrier (rule 90).
+/// A scoring job that reports a partition has scored each row that nobody has written since its barrier (rule
+/// 90).
 pub(crate) fn check_finished(of: &Timeline, job: &Job, barrier: RowVersion) -> Verdict {
     let mut rows = of.rows.iter().filter(|((map, _), row)| *map == job.map && row.row_version() <= barrier);
     let left = rows.find(|(_, row)| row.lineage().all(|from| from.job != Some(job.id)));

@@ -1,5 +1,5 @@
-//! "Every node keeps beacon ages" (the protocol's failure detection): who has slept heard nobody, and blames nobody for it
-//! before having listened for a whole failure timeout.
+//! "Every node keeps beacon ages" (the protocol's failure detection): who has slept heard nobody, and blames
+//! nobody for it before having listened for a whole failure timeout.
 
 use super::{Verdict, ensure};
 

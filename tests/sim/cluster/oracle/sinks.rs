@@ -1,5 +1,6 @@
-//! "A sink's target holds each change exactly once, in order" (protocol rules 76 and 77). Only an overrun leaves changes out, and
-//! a snapshot follows it. The oracle reads the items that a target commits, and none of its checkpoints.
+//! "A sink's target holds each change exactly once, in order" (protocol rules 76 and 77). Only an overrun
+//! leaves changes out, and a snapshot follows it. The oracle reads the items that a target commits, and none
+//! of its checkpoints.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! "Every record is applied exactly once, in the order of its split, or is a dead letter" (protocol rules 69 to 73).
+//! "Every record is applied exactly once, in the order of its split, or is a dead letter" (protocol rules 69
+//! to 73).
 //!
-//! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks the chain at once. A
-//! generation has a chain of its own: what it has not inherited must be read again.
+//! Each valid record names the one before it in its split and partition, so a repeat, a gap or a swap breaks
+//! the chain at once. A generation has a chain of its own: what it has not inherited must be read again.
 //!
 //! A source never removes an event, and only the first write of a key counts (rule 97).
 //! A resync leaves exactly those rows of the source that its snapshot had (rule 98).
@@ -191,7 +192,8 @@ impl Oracles {
         (0..).map(PartitionId).zip(&self.partitions)
     }
 
-    /// No watermark passes a bad record before its dead letter is committed, or a sweep before it is complete.
+    /// No watermark passes a bad record before its dead letter is committed, or a sweep before it is
+    /// complete.
     pub(crate) fn check_passed(
         &self,
         topic: &Topic,
@@ -230,8 +232,8 @@ impl Oracles {
         Ok(())
     }
 
-    /// A partition applies an event after the earlier ones of all splits that its reader must have known (rule 99): the first
-    /// two, and those that were opened before the event's own.
+    /// A partition applies an event after the earlier ones of all splits that its reader must have known
+    /// (rule 99): the first two, and those that were opened before the event's own.
     pub(crate) fn check_merged(
         &self,
         topic: &Topic,
@@ -259,8 +261,8 @@ impl Oracles {
         })
     }
 
-    /// A retried letter is written at most once, and never after a later record of its key (rule 100). Returns whether the entry
-    /// writes one.
+    /// A retried letter is written at most once, and never after a later record of its key (rule 100).
+    /// Returns whether the entry writes one.
     pub(crate) fn check_retried(
         &self,
         topic: &Topic,
@@ -338,7 +340,8 @@ impl Oracles {
         ensure(lost.is_none(), || format!("the dead letter {lost:?} is lost"))
     }
 
-    /// A reader that outlives a generation notices lost records by their watermarks, but not a letter that was lost by itself.
+    /// A reader that outlives a generation notices lost records by their watermarks, but not a letter that
+    /// was lost by itself.
     fn may_lose(&self, letter: &Letter) -> bool {
         let mut timelines = self.outlived.iter().flat_map(|partition| self.of(*partition).timelines());
         timelines.any(|timeline| timeline.sources.letters.contains(letter))

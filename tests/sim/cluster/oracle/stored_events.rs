@@ -1,5 +1,5 @@
-//! "The first write of a key fixes its event" (protocol rule 28). A later write of a client changes labels, repeats the event and
-//! gets the stored answer, or gets `conflict`. Only history corrects an event.
+//! "The first write of a key fixes its event" (protocol rule 28). A later write of a client changes labels,
+//! repeats the event and gets the stored answer, or gets `conflict`. Only history corrects an event.
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_base::types::{Class, RowVersion};

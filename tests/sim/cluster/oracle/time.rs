@@ -1,5 +1,5 @@
-//! One wrong wall clock does not move partition time (protocol rule 55). That expiry and windows go by partition time is in
-//! `effects` and `rolling`.
+//! One wrong wall clock does not move partition time (protocol rule 55). That expiry and windows go by
+//! partition time is in `effects` and `rolling`.
 
 use embergrid_base::types::Timestamp;
 use embergrid_core::partition::{Change, Entry, WindowChange};
@@ -9,7 +9,8 @@ use super::{Verdict, ensure};
 /// The error of a right clock, with the drift of a holdover and the age of a reading.
 const SLACK_MS: i64 = 3_000;
 
-/// An entry is not ahead of `now`, and one that dates a row or an event is not behind the time at which its request was sent.
+/// An entry is not ahead of `now`, and one that dates a row or an event is not behind the time at which its
+/// request was sent.
 pub(crate) fn check(entry: &Entry, sent: Option<Timestamp>, now: Timestamp) -> Verdict {
     ensure(entry.time.0 <= now.0 + SLACK_MS, || {
         format!("it is {now}, and an entry has the time {}", entry.time)
@@ -18,7 +19,8 @@ pub(crate) fn check(entry: &Entry, sent: Option<Timestamp>, now: Timestamp) -> V
     ensure(sent.0 - SLACK_MS <= entry.time.0, || format!("a write of {sent} is dated {}", entry.time))
 }
 
-/// A node's cluster time is unknown, or between the true time without leaps and with them: `NOW()` is read from it.
+/// A node's cluster time is unknown, or between the true time without leaps and with them: `NOW()` is read
+/// from it.
 pub(crate) fn check_node(time: Timestamp, elapsed: Timestamp, now: Timestamp) -> Verdict {
     let is_right = (elapsed.0 - SLACK_MS..=now.0 + SLACK_MS).contains(&time.0);
     ensure(is_right || time == Timestamp::UNKNOWN, || {

@@ -1,4 +1,5 @@
-//! Turns the changes of the table into records, by the real [`Mapping`], and for PostgreSQL by the real [`Reconciler`].
+//! Turns the changes of the table into records, by the real [`Mapping`], and for PostgreSQL by the real
+//! [`Reconciler`].
 //!
 //! It stands in for the decoders of `connectors::postgres::source` and `connectors::decode::debezium`.
 

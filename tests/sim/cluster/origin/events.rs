@@ -16,7 +16,8 @@ pub(crate) struct Event {
     pub(crate) last: Order,
     /// Whether the map shows that the row was deleted since.
     pub(crate) is_deleted: bool,
-    /// The number of changes that create the row if they find none. All but the first find one, unless it has expired.
+    /// The number of changes that create the row if they find none. All but the first find one, unless it has
+    /// expired.
     pub(crate) inserts: usize,
     /// Whether a snapshot has made the event. In a map with a `ttl` it may then be skipped, as too old.
     pub(crate) is_of_snapshot: bool,
@@ -33,7 +34,8 @@ impl Events {
         Events { setup, by_key: BTreeMap::new() }
     }
 
-    /// The source gets a transaction. Debezium shows every version of a row, and PostgreSQL's source only the committed one.
+    /// The source gets a transaction. Debezium shows every version of a row, and PostgreSQL's source only the
+    /// committed one.
     pub(super) fn note_transaction(&mut self, changes: &[RowChange]) {
         let sees_only_commits = self.setup.protocol == Protocol::Postgres;
         let is_superseded = |earlier: &RowChange, later: &RowChange| match (earlier, later) {

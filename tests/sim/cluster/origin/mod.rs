@@ -1,5 +1,5 @@
-//! The origin of a source: a table of orders in which rows are inserted, updated and deleted at random. Its changes are also
-//! delivered again, and missed until a resync.
+//! The origin of a source: a table of orders in which rows are inserted, updated and deleted at random. Its
+//! changes are also delivered again, and missed until a resync.
 //!
 //! - [`table`]: the rows and their transactions;
 //! - [`capture`]: the records that the real mapping and reconciler make of those;
@@ -29,7 +29,8 @@ struct Transaction {
     changes: Vec<RowChange>,
 }
 
-/// The table, and the events that its changes so far stand for. Each method returns the records that its action gives the source.
+/// The table, and the events that its changes so far stand for. Each method returns the records that its
+/// action gives the source.
 pub(crate) struct Origin {
     setup: Setup,
     table: Table,
@@ -65,7 +66,8 @@ impl Origin {
         records
     }
 
-    /// Delivers the last `count` transactions again, as Debezium does after a restart. They have new offsets, but their old positions.
+    /// Delivers the last `count` transactions again, as Debezium does after a restart. They have new offsets,
+    /// but their old positions.
     pub(crate) fn repeat(&mut self, count: usize) -> Vec<Decoded> {
         let first = self.transactions.len().saturating_sub(count);
         let mut records = Vec::new();

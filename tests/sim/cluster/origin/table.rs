@@ -26,10 +26,12 @@ pub(crate) struct Order {
     pub(crate) time: Timestamp,
     pub(crate) status: &'static str,
     pub(crate) is_fraud: bool,
-    /// The stated time of the first report of a fraud, until that is taken back. The grid dates the later changes itself.
+    /// The stated time of the first report of a fraud, until that is taken back. The grid dates the later
+    /// changes itself.
     pub(super) fraud_at: Option<Timestamp>,
     fraud_changes: usize,
-    /// The number of updates of `status` and `is_fraud`. It is a label too, and shows if the others ever go back.
+    /// The number of updates of `status` and `is_fraud`. It is a label too, and shows if the others ever go
+    /// back.
     pub(crate) revision: i64,
 }
 
@@ -116,7 +118,8 @@ impl Table {
         changes
     }
 
-    /// Inserts or chooses a row of a merchant, may update it several times, and may then delete it, replace it or change its key.
+    /// Inserts or chooses a row of a merchant, may update it several times, and may then delete it, replace
+    /// it or change its key.
     fn change_row(&mut self, dice: &mut Dice, merchant: i64, now: Timestamp) -> Vec<RowChange> {
         let [first_id, second_id] = [(); 2].map(|()| self.unused_id(dice));
         let rows = self.rows.entry(merchant).or_default();

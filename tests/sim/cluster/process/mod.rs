@@ -1,5 +1,5 @@
-//! One start of a node: the machines of the module `worker`, driven as a node drives them, with the scheduler in place of threads,
-//! sockets and timers.
+//! One start of a node: the machines of the module `worker`, driven as a node drives them, with the scheduler
+//! in place of threads, sockets and timers.
 
 mod control;
 mod overruns;
@@ -80,7 +80,8 @@ pub(crate) enum Out {
         origin: Origin,
         answer: Result<Outcome, Error>,
         at_once: bool,
-        /// It may not have waited for the delivery of its events: their deadline has passed, or its primary has stepped down.
+        /// It may not have waited for the delivery of its events: their deadline has passed, or its primary
+        /// has stepped down.
         is_early: bool,
     },
     WorkReply(Origin, Result<WorkReply, Error>),
@@ -174,7 +175,8 @@ impl Tick<'_> {
 }
 
 impl Process {
-    /// A node that has just started: it has what its disk had, and knows the catalog in which its start is recorded.
+    /// A node that has just started: it has what its disk had, and knows the catalog in which its start is
+    /// recorded.
     pub(crate) fn new(setup: Setup, view: Arc<View>, found: Option<(Storage, RecoveredState)>) -> Self {
         let Setup { node, incarnation, workers, partitions, limits, timing, settings } = setup;
         let worker = worker::Setup {

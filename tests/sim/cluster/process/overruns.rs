@@ -26,7 +26,8 @@ impl Overruns {
         self.starts.insert((partition, id, attempt), start);
     }
 
-    /// A subscriber is told something. If that is an overrun of which the log has everything still: where, and why not.
+    /// A subscriber is told something. If that is an overrun of which the log has everything still: where,
+    /// and why not.
     pub(super) fn note(
         &mut self,
         id: SubscriberId,

@@ -1,5 +1,5 @@
-//! Ids for the sessions that begin at a node, from blocks granted in advance: sessions begin while nobody leads the
-//! control group.
+//! Ids for the sessions that begin at a node, from blocks granted in advance: sessions begin while nobody
+//! leads the control group.
 
 use embergrid_base::types::SessionId;
 use embergrid_core::catalog::{Command, Response};

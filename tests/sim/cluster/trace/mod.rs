@@ -1,8 +1,9 @@
-//! The trace of a run: a hash of every event with its time, every effect of a node, every frame, disk write, command of the
-//! control group and reply.
+//! The trace of a run: a hash of every event with its time, every effect of a node, every frame, disk write,
+//! command of the control group and reply.
 //!
-//! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies on that. Entries, frames
-//! and replies are hashed by their serialization, and effects by exhaustive matches, so that new ones are not left out.
+//! Two runs of one seed have the same trace, and so do two builds that behave alike: `.ci/same-traces` relies
+//! on that. Entries, frames and replies are hashed by their serialization, and effects by exhaustive matches,
+//! so that new ones are not left out.
 
 mod content;
 mod effects;

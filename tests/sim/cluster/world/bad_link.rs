@@ -10,13 +10,14 @@ use crate::dice::Dice;
 const PATIENCE_US: u64 = 9_000_000;
 
 impl World {
-    /// In a third of the seeds, cuts one link of the healthy cluster, one way or both, and repairs it once one of its ends is
-    /// drained.
+    /// In a third of the seeds, cuts one link of the healthy cluster, one way or both, and repairs it once
+    /// one of its ends is drained.
     pub(super) fn outlast_bad_link(&mut self) -> Verdict {
         let mut dice = Dice::fork(self.seed, CHANCES - 2);
         let catalog = self.control.latest();
 
-        // A stop that the storm has begun would be a second fault. The catalog knows nothing of one whose command it has rejected.
+        // A stop that the storm has begun would be a second fault. The catalog knows nothing of one whose
+        // command it has rejected.
         let is_stopping = catalog.members().any(|member| !member.stays())
             || self.queue.values().any(|event| matches!(**event, Event::Stop { .. }));
         if self.plan.only_moves || is_stopping || !dice.percent(33) {

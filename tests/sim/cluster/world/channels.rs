@@ -1,5 +1,5 @@
-//! The messages between workers. Replication travels in order, on channels that stall and break. Frames are lost and repeated
-//! all the same, and fills keep no order. In the worst weather nothing does.
+//! The messages between workers. Replication travels in order, on channels that stall and break. Frames are
+//! lost and repeated all the same, and fills keep no order. In the worst weather nothing does.
 
 use embergrid_core::partition::{Body, Core, Frame, Part};
 use embergrid_core::worker::{Input, LinkSummary, PeerMessage, Traffic};
@@ -51,7 +51,8 @@ impl World {
         }
     }
 
-    /// Each stalled channel that is free again either goes on, or has broken: its next connection lacks what was in flight.
+    /// Each stalled channel that is free again either goes on, or has broken: its next connection lacks what
+    /// was in flight.
     pub(super) fn resume_channels(&mut self) {
         let mut resumed = Vec::new();
         for (id, channel) in &mut self.channels {

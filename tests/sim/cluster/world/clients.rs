@@ -70,8 +70,8 @@ impl World {
         self.settle(client, Answers::new())
     }
 
-    /// A client goes, and comes back with another connection. If nobody waits for an answer it says goodbye; else its
-    /// process has ended.
+    /// A client goes, and comes back with another connection. If nobody waits for an answer it says goodbye;
+    /// else its process has ended.
     fn leave(&mut self, client: usize) {
         self.seen.sessions += 1;
         let is_goodbye = self.clients[client].calls.is_empty();
@@ -119,7 +119,8 @@ impl World {
                 }
             }
             Err(error) => match &call.draft.action {
-                // What was refused for the moment, or for the time it took, may have taken effect all the same.
+                // What was refused for the moment, or for the time it took, may have taken effect all the
+                // same.
                 Action::Write(op) if is_definite(&error) => self.written(client, &call, op, &Err(error)),
                 _ => self.give_up(client, &call),
             },

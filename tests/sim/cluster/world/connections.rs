@@ -1,5 +1,5 @@
-//! What the SDK does around its session: the clock, streams opened and opened again, frames written and replies read
-//! (`client::connection`).
+//! What the SDK does around its session: the clock, streams opened and opened again, frames written and
+//! replies read (`client::connection`).
 
 use embergrid_base::session::{Answers, Identity, Welcome};
 use embergrid_base::types::{Error, NodeId};
@@ -183,7 +183,8 @@ impl World {
         self.settle(client, answers)
     }
 
-    /// A stream breaks, or was never of use, as its client sees it. Another is opened, by whoever opened this one.
+    /// A stream breaks, or was never of use, as its client sees it. Another is opened, by whoever opened this
+    /// one.
     pub(super) fn lose_stream(&mut self, id: StreamId, outage: Error) -> Verdict {
         let client = self.client_of(id);
         let now_us = self.now_us;
@@ -245,7 +246,8 @@ impl World {
         Ok(())
     }
 
-    /// Hands answers to their callers, ends what the session has given up, and wakes whoever has something to write.
+    /// Hands answers to their callers, ends what the session has given up, and wakes whoever has something to
+    /// write.
     pub(super) fn settle(&mut self, client: usize, answers: Answers<Done>) -> Verdict {
         for (caller, answer) in answers {
             self.conclude(client, caller.call, answer)?;

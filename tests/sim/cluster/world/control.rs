@@ -1,4 +1,5 @@
-//! The control group at work: proposals taken, applied and answered, leaders elected, nodes kept up with the log.
+//! The control group at work: proposals taken, applied and answered, leaders elected, nodes kept up with the
+//! log.
 
 use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
 use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Response, Step};
@@ -222,7 +223,8 @@ impl World {
                 self.say(|| format!("partition {partition}: {is:?}"));
             }
             let machines = &self.machines;
-            // A reset or a recovery may choose a copy in the memory of a node whose disk has failed. The disk gets it before the first commit.
+            // A reset or a recovery may choose a copy in the memory of a node whose disk has failed. The disk
+            // gets it before the first commit.
             let last = self.oracles.of(partition).timeline().entries.last();
             let is_unwritten = was.start.inherited.is_some()
                 && last.is_none_or(|entry| entry.position.generation < was.generation);

@@ -23,7 +23,8 @@ use crate::{
 pub(super) const SLOW_SYNC_US: u64 = 200_000;
 
 impl World {
-    /// Reads a node's disk, unless its process has done so. False if it cannot be used: then the process ends.
+    /// Reads a node's disk, unless its process has done so. False if it cannot be used: then the process
+    /// ends.
     pub(super) fn read_disk(&mut self, node: NodeId) -> bool {
         if self.durability == Durability::Off || self.machine(node).recovered.is_some() {
             return true;
@@ -45,8 +46,8 @@ impl World {
         Ok((recovery, on_disk))
     }
 
-    /// Small, so that segments and snapshots come and go all the time. Each of them syncs, so with connectors they are larger, and
-    /// a loss of power takes more records.
+    /// Small, so that segments and snapshots come and go all the time. Each of them syncs, so with connectors
+    /// they are larger, and a loss of power takes more records.
     fn storage_options(&self, node: NodeId, disk: &FaultyDisk) -> Options {
         let mut dice = Dice::new(self.seed);
         let scale = if self.plan.connectors { 16 } else { 1 };
@@ -63,7 +64,8 @@ impl World {
         }
     }
 
-    /// Where nothing fails and no segment is deleted, every replica has the whole log on disk, whenever it came (rule 43).
+    /// Where nothing fails and no segment is deleted, every replica has the whole log on disk, whenever it
+    /// came (rule 43).
     pub(super) fn check_retention(&self) -> Verdict {
         for partition in (0..PARTITIONS).map(PartitionId).filter(|_| self.plan.only_moves) {
             let held = self.control.latest().configuration(partition).ok_or("lost")?;
@@ -92,7 +94,8 @@ impl World {
         Ok(())
     }
 
-    /// The commit points of the replicas on one intact disk. Reading all disks would take a noticeable part of a run.
+    /// The commit points of the replicas on one intact disk. Reading all disks would take a noticeable part
+    /// of a run.
     pub(super) fn commit_points(&self) -> Vec<(PartitionId, Replica, Position)> {
         let node = self.any_node(&mut Dice::new(self.seed));
         let machine = &self.machines[node.0 as usize - 1];
@@ -109,7 +112,8 @@ impl World {
         (0..PARTITIONS).map(PartitionId).filter_map(point).collect()
     }
 
-    /// A few heartbeats later the disk proves those commit points, even if no entry has followed (rules 37 and 89).
+    /// A few heartbeats later the disk proves those commit points, even if no entry has followed (rules 37
+    /// and 89).
     pub(super) fn check_logged(&self, points: &[(PartitionId, Replica, Position)]) -> Verdict {
         let Some(&(_, Replica { node, .. }, _)) = points.first() else { return Ok(()) };
         let copy = self.machines[node.0 as usize - 1].disk.0.lock().clone();
@@ -158,14 +162,16 @@ impl World {
         self.within_after(node, pause_us, Inner::Disk);
     }
 
-    /// A disk has free space and responds again, unless the storm has ended: then it stays as it is for [`World::outlast_disk`].
+    /// A disk has free space and responds again, unless the storm has ended: then it stays as it is for
+    /// [`World::outlast_disk`].
     pub(super) fn free_disk(&mut self, node: NodeId) {
         if !self.is_calm {
             self.machine(node).disk.0.lock().mend();
         }
     }
 
-    /// A disk that is full or hangs stays so until it holds up no partition with other replicas (protocol rule 49).
+    /// A disk that is full or hangs stays so until it holds up no partition with other replicas (protocol
+    /// rule 49).
     pub(super) fn outlast_disk(&mut self, patience_us: u64) -> Verdict {
         let is_faulty = |disk: &State| disk.is_full || disk.hangs;
         let faulty =

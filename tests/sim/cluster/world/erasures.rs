@@ -1,4 +1,5 @@
-//! Erasures (rule 95): an operator erases cards and devices while they are in use, and recomputes or rebuilds the windows meanwhile.
+//! Erasures (rule 95): an operator erases cards and devices while they are in use, and recomputes or rebuilds
+//! the windows meanwhile.
 
 use std::sync::Arc;
 

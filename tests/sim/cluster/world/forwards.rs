@@ -1,5 +1,5 @@
-//! Requests that a primary had not resolved when it handed its role over. They go to the new one, which may have to hear
-//! of that first, and their answers come back the same way.
+//! Requests that a primary had not resolved when it handed its role over. They go to the new one, which may
+//! have to hear of that first, and their answers come back the same way.
 
 use embergrid_base::types::{Error, NodeId};
 use embergrid_core::partition::{Origin, Request};

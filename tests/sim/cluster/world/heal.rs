@@ -1,5 +1,5 @@
-//! The storm is over: everything comes back, everybody is answered, all replicas become equal; and then what was promised
-//! is looked for.
+//! The storm is over: everything comes back, everybody is answered, all replicas become equal; and then what
+//! was promised is looked for.
 
 use embergrid_base::types::{Key, MapId, NodeId, PartitionId};
 use embergrid_core::partition::Core;
@@ -46,8 +46,8 @@ impl World {
         self.repair_windows()
     }
 
-    /// After the loss of entries, a rebuild makes the live windows equal to the rows (protocol rule 91).
-    /// A run whose storm had no rebuild also gets one here, where it can hide no fault from the other oracles.
+    /// After the loss of entries, a rebuild makes the live windows equal to the rows (protocol rule 91). A
+    /// run whose storm had no rebuild also gets one here, where it can hide no fault from the other oracles.
     fn repair_windows(&mut self) -> Verdict {
         let mut partitions = (0..PARTITIONS).map(PartitionId);
         let has_loss = partitions.clone().any(|partition| self.oracles.of(partition).is_waived());

@@ -1,5 +1,5 @@
-//! Runs the passes of jobs: the same futures that a node polls. Unlike on a node, the passes of an update may overlap, and go on
-//! after their job has stopped: the partition must not depend on them.
+//! Runs the passes of jobs: the same futures that a node polls. Unlike on a node, the passes of an update may
+//! overlap, and go on after their job has stopped: the partition must not depend on them.
 
 use std::collections::BTreeMap;
 use std::future::{poll_fn, ready};
@@ -27,7 +27,8 @@ use super::{PARTITIONS, World};
 pub(super) const JOBS: u32 = 1;
 /// The budgets of replays, in bytes. The small ones force several passes.
 const BUDGETS: [usize; 3] = [16 << 10, 64 << 10, usize::MAX];
-/// The least budget for purchases after the storm. Each pass reads all rows, and without writes or faults a few show as much as dozens.
+/// The least budget for purchases after the storm. Each pass reads all rows, and without writes or faults a
+/// few show as much as dozens.
 const CALM_BUDGET: usize = 128 << 10;
 
 /// A pass under way.
@@ -172,7 +173,8 @@ impl World {
         self.passes.iter().any(|pass| pass.job.id == job.id && pass.partitions.contains(&partition))
     }
 
-    /// Begins a pass if the job has work in the partition. One that spans the node takes its other partitions along.
+    /// Begins a pass if the job has work in the partition. One that spans the node takes its other partitions
+    /// along.
     pub(super) fn begin_job_pass(&mut self, job: Arc<Job>, partition: PartitionId) -> Option<()> {
         let node = self.primary_node(partition).filter(|_| job.is_open(partition))?;
         let joins = |other| {
@@ -274,7 +276,8 @@ impl World {
         Some(end)
     }
 
-    /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a barrier.
+    /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a
+    /// barrier.
     fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
         let mail = pass.host.0.lock();
         let partition = pass.partitions[0];

@@ -191,13 +191,14 @@ impl Plan {
         text
     }
 
-    /// Whether disks are damaged in this run. Most runs have no damage, so that nothing excuses a loss in them.
+    /// Whether disks are damaged in this run. Most runs have no damage, so that nothing excuses a loss in
+    /// them.
     pub(super) fn damages(&self, seed: u64) -> bool {
         !self.rolling && seed % 8 < 3
     }
 
-    /// Whether folders are put back from copies in this run. Then restarted replicas wait for silent ones as long as it takes, and no
-    /// disk is damaged.
+    /// Whether folders are put back from copies in this run. Then restarted replicas wait for silent ones as
+    /// long as it takes, and no disk is damaged.
     pub(super) fn puts_back(&self, seed: u64) -> bool {
         self.durable && (3..7).contains(&(seed % 8))
     }
@@ -214,7 +215,8 @@ pub(crate) struct World {
     pub(super) plan: Plan,
     pub(super) dice: Dice,
     pub(super) now_us: u64,
-    /// By time, then by the order of scheduling. In boxes: the tree moves what lies beside an event that comes or goes.
+    /// By time, then by the order of scheduling. In boxes: the tree moves what lies beside an event that
+    /// comes or goes.
     queue: BTreeMap<(u64, u64), Box<Event>>,
     scheduled: u64,
     /// Nodes that found the cluster.

@@ -19,9 +19,11 @@ use super::connectors::CONNECTORS;
 use super::jobs::JOBS;
 use super::{PARTITIONS, World};
 
-/// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real node.
+/// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real
+/// node.
 const WAKE_EVERY_US: u64 = 5_000;
-/// The interval of the heartbeats for subscribers, and of their checks. It is shorter than in a real node, as storms are.
+/// The interval of the heartbeats for subscribers, and of their checks. It is shorter than in a real node, as
+/// storms are.
 pub(super) const HEARTBEAT_EVERY_US: u64 = 250_000;
 
 impl World {
@@ -81,7 +83,8 @@ impl World {
             Inner::Beat => {
                 let is_full = now_us < machine.full_until_us;
                 process.limit_rows(is_full);
-                // After the storm it takes replicas again: a partition that lacks one may be unable to commit.
+                // After the storm it takes replicas again: a partition that lacks one may be unable to
+                // commit.
                 let headroom = if is_full && !self.is_calm { Headroom::Full } else { Headroom::default() };
                 process.supervise(&machine.clock, now_us, Input::Voters(self.voters.clone()), &mut out);
                 process.beacon(&machine.clock, now_us, headroom, &mut out);

@@ -1,4 +1,5 @@
-//! Purges (rule 96): the operator begins and enforces them, and searches the disks of the nodes that report them as done.
+//! Purges (rule 96): the operator begins and enforces them, and searches the disks of the nodes that report
+//! them as done.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ impl World {
     /// Searches the files of the nodes that report the last enforced purge as done.
     pub(super) fn check_purged(&mut self) -> Verdict {
         let purge = &self.control.latest().purge;
-        // The catalog lists the map of a purge from its beginning, but the idempotency keys of that map keep their rows until it is enforced.
+        // The catalog lists the map of a purge from its beginning, but the idempotency keys of that map keep
+        // their rows until it is enforced.
         if self.plan.keyed && purge.is_pending() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! An operator rebuilds the live windows of the purchases: now and then during the storm, and after it if it had none or has lost entries.
+//! An operator rebuilds the live windows of the purchases: now and then during the storm, and after it if it
+//! had none or has lost entries.
 
 use embergrid_core::catalog::{Command, JobTask, NewJob, RebuildScope};
 

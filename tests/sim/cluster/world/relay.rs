@@ -1,5 +1,6 @@
-//! Operations passed on to the node of their primary, in batches that come back with all their answers (`server::pipeline::forward`).
-//! It is one hop: whoever is asked and is not the primary says so. A batch may be lost on either way.
+//! Operations passed on to the node of their primary, in batches that come back with all their answers
+//! (`server::pipeline::forward`). It is one hop: whoever is asked and is not the primary says so. A batch may
+//! be lost on either way.
 
 use embergrid_base::types::{Error, NodeId};
 

@@ -18,7 +18,8 @@ use crate::cluster::oracle::Verdict;
 const PHASE_US: u64 = 30_000_000;
 
 impl World {
-    /// Runs the scenario under the load of the clients. The startup check ignores votes unless it `counts_votes`.
+    /// Runs the scenario under the load of the clients. The startup check ignores votes unless it
+    /// `counts_votes`.
     pub(crate) fn replace_and_crash(&mut self, counts_votes: bool) -> Verdict {
         let from_us = self.dice.between(1_000_000, 2_000_000);
         self.run_until("the time passes", |world| world.now_us >= from_us)?;

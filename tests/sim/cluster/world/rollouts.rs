@@ -1,4 +1,5 @@
-//! Rollouts: an operator tries candidates, and whichever node takes itself for the control leader judges their steps.
+//! Rollouts: an operator tries candidates, and whichever node takes itself for the control leader judges
+//! their steps.
 
 use embergrid_api::resource::rollout::{RolloutAction, RolloutSpec};
 use embergrid_api::resource::{Json, toml_section};
@@ -55,7 +56,8 @@ impl World {
         })
     }
 
-    /// Any version. Some candidates compute the same feature by another expression, and so get an id of their own.
+    /// Any version. Some candidates compute the same feature by another expression, and so get an id of their
+    /// own.
     fn draw_candidate(&mut self, binding: &Binding) -> RolloutAction {
         let mut spec = binding.spec.clone();
         spec.model = Some(format!("risk@{}", self.dice.one_of(&grid::ROLLED_OUT)).parse().unwrap());

@@ -1,5 +1,5 @@
-//! What nodes do for clients: sessions taken up, operations carried out where their primary is, answers, and news of
-//! where the primaries are (`server::grpc::session`, `server::grpc::topology`).
+//! What nodes do for clients: sessions taken up, operations carried out where their primary is, answers, and
+//! news of where the primaries are (`server::grpc::session`, `server::grpc::topology`).
 
 use std::collections::BTreeMap;
 
@@ -99,7 +99,8 @@ impl World {
         }
     }
 
-    /// An operation of a partition of which this node is the primary, as far as it knows; any other is refused.
+    /// An operation of a partition of which this node is the primary, as far as it knows; any other is
+    /// refused.
     pub(super) fn carry_out(&mut self, node: NodeId, to: Creditor, op: Sent, frame: Frame) {
         let partition = self.oracles.partition_of(&op.draft.key);
         let about = op.id(frame.session).map(|id| (partition, id));
@@ -109,7 +110,8 @@ impl World {
         if primary != Some(node) {
             return self.pay(node, slot, Err(Primaries::elsewhere(partition, primary)));
         }
-        // A network that delays a request for longer than the window breaks the promise, as it would anywhere.
+        // A network that delays a request for longer than the window breaks the promise, as it would
+        // anywhere.
         if op.keyed_until_us.is_some_and(|until_us| until_us < self.now_us) {
             return self.pay(node, slot, Err(Error::unavailable("its client has given up")));
         }

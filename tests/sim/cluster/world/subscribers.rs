@@ -1,7 +1,8 @@
 //! Carries the requests and deliveries of subscriptions between nodes.
 //!
-//! A session breaks when its link is cut, a message is lost or a node ends. Often the subscription is not told of that, so that
-//! only the missing heartbeats reveal it. After the storm every subscriber must still catch up: see `ailing`.
+//! A session breaks when its link is cut, a message is lost or a node ends. Often the subscription is not
+//! told of that, so that only the missing heartbeats reveal it. After the storm every subscriber must still
+//! catch up: see `ailing`.
 
 use std::collections::VecDeque;
 
@@ -93,7 +94,8 @@ impl World {
         self.send_requests(subscriber);
     }
 
-    /// Drops a subscription with all that is on its way. A client then resumes; a sink does that by starting again.
+    /// Drops a subscription with all that is on its way. A client then resumes; a sink does that by starting
+    /// again.
     fn end_subscription(&mut self, subscriber: usize) {
         let Some(subscription) = self.subscribers[subscriber].subscription.take() else { return };
         for (node, session) in subscription.sessions {
@@ -189,7 +191,8 @@ impl World {
         }
     }
 
-    /// Whether a message of a session arrives. Sessions are made of calls, which need both directions of a link.
+    /// Whether a message of a session arrives. Sessions are made of calls, which need both directions of a
+    /// link.
     fn gets_through(&mut self, from: NodeId, to: NodeId) -> bool {
         let is_lost = from != to && self.dice.percent(self.network.weather.lost / 2);
         self.network.connects(from.into(), to.into()) && !is_lost

@@ -1,5 +1,5 @@
-//! Writes the fixtures `burn_*` of tests/model/fixtures: every kind of layer that Embergrid reads, with what burn
-//! gives. `cargo run --release --manifest-path models/digits-burn/train/Cargo.toml --bin layers`
+//! Writes the fixtures `burn_*` of tests/model/fixtures: every kind of layer that Embergrid reads, with what
+//! burn gives. `cargo run --release --manifest-path models/digits-burn/train/Cargo.toml --bin layers`
 
 use std::{fs, path::Path};
 

@@ -15,9 +15,9 @@ use crate::partition::{
 };
 
 impl Core {
-    /// A replica that logs its entries. It begins with `kept`, which is of the configuration's generation or is what that has
-    /// inherited; without it, empty. It will not serve before `granted_until_us`, by when the leases have run out that an earlier
-    /// process may have granted.
+    /// A replica that logs its entries. It begins with `kept`, which is of the configuration's generation or
+    /// is what that has inherited; without it, empty. It will not serve before `granted_until_us`, by when
+    /// the leases have run out that an earlier process may have granted.
     pub fn durable(setup: Setup, kept: Option<Dormant>, granted_until_us: u64) -> Self {
         let mut state = match kept {
             Some(Dormant { state }) => resumed(state, &setup),

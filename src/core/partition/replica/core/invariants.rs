@@ -1,5 +1,6 @@
-//! Assertions of the invariants that [`partition`](crate::partition) and its replication state. The simulator and the unit tests
-//! check them after every input. Those that span several replicas are for the simulator's oracles.
+//! Assertions of the invariants that [`partition`](crate::partition) and its replication state. The simulator
+//! and the unit tests check them after every input. Those that span several replicas are for the simulator's
+//! oracles.
 
 use embergrid_base::mutant::checks_whole_state;
 

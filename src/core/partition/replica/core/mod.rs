@@ -198,7 +198,8 @@ impl Core {
         }
     }
 
-    /// The only timer that a context read can start, and so the only way in which it changes [`Core::next_deadline`].
+    /// The only timer that a context read can start, and so the only way in which it changes
+    /// [`Core::next_deadline`].
     pub(crate) fn deadline_of_reads(&self) -> Option<u64> {
         match &self.role {
             Role::Primary(primary) => primary.maintenance.in_flight.sweep_us,
@@ -231,7 +232,8 @@ impl Core {
         }
     }
 
-    /// Refuses an input that only a primary can handle. The end of a session is remembered for a later primary.
+    /// Refuses an input that only a primary can handle. The end of a session is remembered for a later
+    /// primary.
     fn decline(&mut self, input: &Input, effects: &mut Vec<Effect>) {
         let error = || not_primary(self.env.partition, &self.env.configuration);
         effects.push(match input {
@@ -318,7 +320,8 @@ impl Core {
         }
     }
 
-    /// The bytes of all committed rows, and of the answers of idempotency keys: what counts against the memory limit.
+    /// The bytes of all committed rows, and of the answers of idempotency keys: what counts against the
+    /// memory limit.
     pub fn row_bytes(&self) -> u64 {
         self.state.store.bytes() + self.key_bytes()
     }
@@ -351,7 +354,8 @@ impl Core {
         }
     }
 
-    /// The committed events that wait for their delivery to other partitions. None unless this replica is the primary.
+    /// The committed events that wait for their delivery to other partitions. None unless this replica is the
+    /// primary.
     pub fn backlog(&self) -> Backlog {
         match &self.role {
             Role::Primary(primary) => primary.backlog(self.env.now.mono_us),
@@ -359,12 +363,14 @@ impl Core {
         }
     }
 
-    /// Whether it is known to lack no committed entry. After a start from disk it is not, until others have shown it.
+    /// Whether it is known to lack no committed entry. After a start from disk it is not, until others have
+    /// shown it.
     pub fn is_verified(&self) -> bool {
         self.state.is_verified
     }
 
-    /// The end of the leases that it has granted, on the clock of `mono_us`. Unless it is handed the role, it does not serve before.
+    /// The end of the leases that it has granted, on the clock of `mono_us`. Unless it is handed the role, it
+    /// does not serve before.
     pub fn granted_until_us(&self) -> u64 {
         self.env.granted_until_us
     }

@@ -133,15 +133,16 @@ impl Log {
         Ok((seq.0 + 1..=self.last().seq.0).map(Seq))
     }
 
-    /// The position after which all entries have a partition time from `time` on. Returns `None` if some of those may no longer be
-    /// retained, or if `time` is unknown.
+    /// The position after which all entries have a partition time from `time` on. Returns `None` if some of
+    /// those may no longer be retained, or if `time` is unknown.
     pub fn position_before(&self, time: Timestamp) -> Option<Position> {
         let time = time.known().ok()?;
         if self.floor_time >= time {
             return None;
         }
 
-        // A binary search, because partition time does not decrease. The entries up to `earlier` are before `time`.
+        // A binary search, because partition time does not decrease. The entries up to `earlier` are before
+        // `time`.
         let mut earlier = self.floor.seq.0;
         let mut later = self.last().seq.0 + 1;
         while later - earlier > 1 {
@@ -163,9 +164,10 @@ impl Log {
         ))
     }
 
-    /// Visits the rows of a map that were put, or got a score that was owed, from the partition time `since` on, newest first. It
-    /// looks at no more than `max_changes` changes, of any map. Returns the time from which it has seen all: `since`, or a later
-    /// one if that limit or the end of the retained entries came first.
+    /// Visits the rows of a map that were put, or got a score that was owed, from the partition time `since`
+    /// on, newest first. It looks at no more than `max_changes` changes, of any map. Returns the time from
+    /// which it has seen all: `since`, or a later one if that limit or the end of the retained entries came
+    /// first.
     pub fn writes_since(
         &self,
         map: MapId,
@@ -223,7 +225,8 @@ impl Log {
         }
     }
 
-    /// Charges the log for the long rows of maps that the store no longer has. A row that was replaced counts twice.
+    /// Charges the log for the long rows of maps that the store no longer has. A row that was replaced counts
+    /// twice.
     #[cold]
     pub(crate) fn charge_orphans(&mut self, store: &Writer) {
         self.segments_mut().for_each(|segment| segment.charge_orphans(|map| store.has(map)));
@@ -258,7 +261,8 @@ impl Log {
         }
     }
 
-    /// Retains the entries after a seq beyond the normal limits, up to a higher limit. None: no learner needs any.
+    /// Retains the entries after a seq beyond the normal limits, up to a higher limit. None: no learner needs
+    /// any.
     pub(crate) fn hold(&mut self, after: Option<Seq>) {
         if self.held_after != after {
             self.held_after = after;
@@ -364,7 +368,8 @@ impl Log {
         dropped
     }
 
-    /// Whether the oldest segment is to go: the others have enough entries, or the open one could not be filled within the limit.
+    /// Whether the oldest segment is to go: the others have enough entries, or the open one could not be
+    /// filled within the limit.
     fn has_excess(&self) -> bool {
         let Some((oldest, newest)) = self.sealed.front().zip(self.sealed.back()) else { return false };
         let is_needed = self.held_after.is_some_and(|after| oldest.last.seq > after);

@@ -11,8 +11,9 @@
 //! replaced row   only if the first change is a REPLACING_PUT, and the receiver does not take it from its own store
 //! ```
 //!
-//! Numbers are LEB128. A row is twice its length, and then its bytes. In the retained log, an odd number stands for a [`Handle`]
-//! instead. The rows in an answer are mostly those of the first change: they are packed once, and unpacked as one.
+//! Numbers are LEB128. A row is twice its length, and then its bytes. In the retained log, an odd number
+//! stands for a [`Handle`] instead. The rows in an answer are mostly those of the first change: they are
+//! packed once, and unpacked as one.
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
@@ -74,7 +75,8 @@ type Details = (Fingerprint, Option<MapId>, Answer);
 pub(crate) struct Handle {
     pub(crate) row: Record,
     pub(crate) map: MapId,
-    /// Whether it counts against the log's limit. A row that an entry writes counts for the store, or for the entry that replaces it.
+    /// Whether it counts against the log's limit. A row that an entry writes counts for the store, or for the
+    /// entry that replaces it.
     pub(crate) is_charged: bool,
 }
 

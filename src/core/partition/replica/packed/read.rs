@@ -113,8 +113,8 @@ impl<'a> EntryRef<'a> {
         })
     }
 
-    /// Visits the table and the key of the first `max` records that the entry changes, as far as they are cheap to find. If those were
-    /// all, returns the session that the entry answers.
+    /// Visits the table and the key of the first `max` records that the entry changes, as far as they are
+    /// cheap to find. If those were all, returns the session that the entry answers.
     pub(crate) fn visit_keys(
         mut self,
         max: usize,

@@ -102,7 +102,8 @@ impl<'a> Packer<'a> {
         }
     }
 
-    /// Appends an answer, and then its rows that are not those of the first change. They are mostly the store's.
+    /// Appends an answer, and then its rows that are not those of the first change. They are mostly the
+    /// store's.
     #[cold]
     fn details(&mut self, mut details: Details, flags: u8) {
         let (old, new) =

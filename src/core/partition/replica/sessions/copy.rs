@@ -61,7 +61,8 @@ impl Sessions {
             let Some(session) = self.get(id) else {
                 cursor.left.pop();
                 cursor.number = 0;
-                // A session that has ended meanwhile adds no bytes: a part without any session would be mistaken for the end.
+                // A session that has ended meanwhile adds no bytes: a part without any session would be
+                // mistaken for the end.
                 if evicted_below > 0 {
                     taken += size_of::<SessionCopy>();
                     copies.push(SessionCopy { session: id, evicted_below, ..SessionCopy::default() });

@@ -1,9 +1,10 @@
-//! Eviction: when the limits are reached, the sessions that were idle for the longest time lose their answers.
+//! Eviction: when the limits are reached, the sessions that were idle for the longest time lose their
+//! answers.
 //!
-//! The primary chooses them, and an entry of the log names them with their watermarks, so that every replica drops
-//! the same. A request below the watermark may have been executed: it is refused for as long as the session
-//! lasts. Later requests of the session are executed as if nothing had happened, so a client that is only
-//! quiet does not notice.
+//! The primary chooses them, and an entry of the log names them with their watermarks, so that every replica
+//! drops the same. A request below the watermark may have been executed: it is refused for as long as the
+//! session lasts. Later requests of the session are executed as if nothing had happened, so a client that is
+//! only quiet does not notice.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -13,10 +14,11 @@ use embergrid_base::{
 use super::{Session, Sessions};
 use crate::partition::EvictedSession;
 
-/// Evicted sessions that are remembered. With more of them, new sessions are refused: a session that is forgotten
-/// could have a retry executed a second time.
+/// Evicted sessions that are remembered. With more of them, new sessions are refused: a session that is
+/// forgotten could have a retry executed a second time.
 const MAX_EVICTED: usize = 65_536;
-/// The search for idle sessions goes through all of them. So it evicts a share of them, which is one in this many.
+/// The search for idle sessions goes through all of them. So it evicts a share of them, which is one in this
+/// many.
 const SHARE: usize = 16;
 
 /// The purpose of an eviction.
@@ -49,7 +51,8 @@ impl Sessions {
             && !self.open.by_id.contains_key(&session)
     }
 
-    /// Chooses the sessions to evict. None if there is nothing to evict, or an eviction is about to be committed.
+    /// Chooses the sessions to evict. None if there is nothing to evict, or an eviction is about to be
+    /// committed.
     pub(crate) fn choose_idle(&mut self, goal: EvictionGoal) -> Option<Box<[EvictedSession]>> {
         if self.is_evicting {
             return None;

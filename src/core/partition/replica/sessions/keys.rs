@@ -1,7 +1,8 @@
 //! The sessions of idempotency keys (rule 85).
 //!
-//! A key has no connection whose end could end its session, and the window of its answers is a promise. So these sessions are
-//! never evicted: they have a share of the node's memory, and expire by an entry of the log.
+//! A key has no connection whose end could end its session, and the window of its answers is a promise. So
+//! these sessions are never evicted: they have a share of the node's memory, and expire by an entry of the
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,11 @@ use embergrid_base::{
 use super::{KeptAnswer, Records, Session, Sessions, kept_bytes};
 use crate::partition::{Answer, Answered};
 
-/// About what a key takes beside its answers: its record and its item in the queue, in tables that are two thirds full.
+/// About what a key takes beside its answers: its record and its item in the queue, in tables that are two
+/// thirds full.
 const KEY_BYTES: usize = (size_of::<(SessionId, Session)>() + size_of::<(Timestamp, SessionId)>()) * 3 / 2;
-/// A partition of a full node keeps this much for numbered requests, so that their clients can still remove rows.
+/// A partition of a full node keeps this much for numbered requests, so that their clients can still remove
+/// rows.
 const RESERVE_BYTES: usize = 64 << 10;
 /// The longest replaced row that a key keeps.
 const MAX_OLD_BYTES: usize = 1 << 10;
@@ -57,7 +60,8 @@ impl Usage {
     }
 }
 
-/// The user and the size of a key; none until its first answer. A watermark whose answers went with their map has no user.
+/// The user and the size of a key; none until its first answer. A watermark whose answers went with their map
+/// has no user.
 fn charge(session: &Session) -> Option<(KeyUser, usize)> {
     let user = session.answers.front().map(|kept| kept.fingerprint.user()).unwrap_or_default();
     session.is_remembered().then_some((user, KEY_BYTES + session.bytes))
@@ -68,7 +72,8 @@ pub(crate) fn keyed_bytes_of(answered: &Answered) -> usize {
     KEY_BYTES + kept_bytes(&abridged(&answered.answer))
 }
 
-/// The answer as a key keeps it: without a long row that a put has replaced. A removal keeps its row, which is its result.
+/// The answer as a key keeps it: without a long row that a put has replaced. A removal keeps its row, which
+/// is its result.
 pub(super) fn abridged(answer: &Answer) -> Answer {
     let mut outcome = answer.clone()?;
     if outcome.applied && outcome.version.is_some() {
@@ -106,8 +111,8 @@ impl Sessions {
         &self.keys.usage.0
     }
 
-    /// Whether a full node can keep the answer to a new request with a key. Only a client that acknowledges answers qualifies:
-    /// its answer takes the place of an earlier one, or fits into the reserve.
+    /// Whether a full node can keep the answer to a new request with a key. Only a client that acknowledges
+    /// answers qualifies: its answer takes the place of an earlier one, or fits into the reserve.
     pub(crate) fn fits_when_full(&self, id: RequestId, acknowledged_below: u64) -> bool {
         self.frees_answer(id, acknowledged_below)
             || (acknowledged_below > 0 && self.keyed_bytes() < RESERVE_BYTES)
@@ -124,7 +129,8 @@ impl Sessions {
         self.keys.queue.first().filter(|_| !self.keys.is_expiring).map(|(used_at, _)| *used_at)
     }
 
-    /// Partition time was set back (rule 56). The keys from its future would otherwise fill the memory until it gets there.
+    /// Partition time was set back (rule 56). The keys from its future would otherwise fill the memory until
+    /// it gets there.
     #[cold]
     pub(crate) fn reset_time(&mut self, now: Timestamp) {
         let Keys { records, queue, .. } = &mut self.keys;
@@ -136,7 +142,8 @@ impl Sessions {
         }
     }
 
-    /// Drops the answers that keys keep for these maps. A repeat is a new request to a new map of the same name.
+    /// Drops the answers that keys keep for these maps. A repeat is a new request to a new map of the same
+    /// name.
     pub(crate) fn drop_maps(&mut self, dropped: &[MapId]) {
         if dropped.is_empty() {
             return;

@@ -9,8 +9,8 @@
 //! Only committed answers are kept here. Requests in progress are noted beside them, and forgotten when the
 //! primary steps down, so that a truncated entry leaves no answer behind.
 //!
-//! When the limits are reached, the sessions that were idle for the longest time lose their answers ([`eviction`]).
-//! An idempotency key is a session too. It is never evicted, and expires instead ([`keys`]).
+//! When the limits are reached, the sessions that were idle for the longest time lose their answers
+//! ([`eviction`]). An idempotency key is a session too. It is never evicted, and expires instead ([`keys`]).
 
 mod copy;
 mod eviction;
@@ -191,7 +191,8 @@ impl Sessions {
     }
 
     /// Refuses a new request if its answer would exceed the limits. Answers below the watermark of the
-    /// request do not count. The request at the watermark is admitted anyway: no answer can be acknowledged before it has its own.
+    /// request do not count. The request at the watermark is admitted anyway: no answer can be acknowledged
+    /// before it has its own.
     pub(crate) fn check(&self, id: RequestId, acknowledged_below: u64) -> Result<(), Error> {
         let Some(session) = self.get(id.session) else { return self.check_new(id.session) };
         if session.answers.len() + session.in_progress.len() < self.max_answers
@@ -307,8 +308,8 @@ impl Sessions {
         self.leaving.remove(&session);
     }
 
-    /// Clears the sessions before a copy is received. Those that this node knows to have ended are not in the copy, and
-    /// are kept.
+    /// Clears the sessions before a copy is received. Those that this node knows to have ended are not in the
+    /// copy, and are kept.
     pub(crate) fn reset(&mut self, limits: &Limits) {
         let leaving = std::mem::take(&mut self.leaving);
         *self = Sessions { leaving, ..Sessions::new(limits) };

@@ -1,7 +1,7 @@
 //! Redaction of kept answers at a purge (rule 96).
 //!
-//! An answer loses all data that the store does not have, except the scores and decisions of a row that still exists. The answer
-//! itself stays, so a retry is never executed again.
+//! An answer loses all data that the store does not have, except the scores and decisions of a row that still
+//! exists. The answer itself stays, so a retry is never executed again.
 
 use embergrid_base::{mutant::Mutant, types::Error};
 
@@ -56,8 +56,8 @@ impl KeptAnswer {
         };
     }
 
-    /// The outcome with its rows as they are stored now, or with the scores of a row that was written since. `None` if a row is gone,
-    /// or if it has the result of a processor.
+    /// The outcome with its rows as they are stored now, or with the scores of a row that was written since.
+    /// `None` if a row is gone, or if it has the result of a processor.
     fn redacted(&self, outcome: &Outcome, purge: &Purge, store: &Writer) -> Option<Outcome> {
         let stored = |row: &Record| store.find(self.map?, store.hash(row.key()), row.key());
         let mut outcome = outcome.clone();
@@ -77,8 +77,8 @@ impl KeptAnswer {
         outcome.value.is_none().then_some(outcome)
     }
 
-    /// The error that replaces an outcome. A session takes `deadline` as final, as after an eviction. The client of a key would
-    /// repeat the request until the key has expired, and so have it executed again.
+    /// The error that replaces an outcome. A session takes `deadline` as final, as after an eviction. The
+    /// client of a key would repeat the request until the key has expired, and so have it executed again.
     fn purged(&self, outcome: &Outcome) -> Error {
         let message = if outcome.applied { APPLIED } else { NOT_APPLIED };
         let error = if self.map.is_some() { Error::invalid(message) } else { Error::deadline(message) };

@@ -10,8 +10,8 @@
 //! so it is at least as new. A row that it gets too early will be written again by the entries that it has
 //! yet to apply.
 //!
-//! A learner that has kept an older state answers the first part with its position. If the primary's log reaches back that
-//! far, in memory or on disk, nothing is copied: the entries follow, then the checksum.
+//! A learner that has kept an older state answers the first part with its position. If the primary's log
+//! reaches back that far, in memory or on disk, nothing is copied: the entries follow, then the checksum.
 //!
 //! A learner with a disk that is copied gets the older log first, onto its disk: see [`shipping`].
 //!

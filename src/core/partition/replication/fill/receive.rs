@@ -131,8 +131,8 @@ impl Receiver {
         }
     }
 
-    /// Whether a record is an event that entered its outbox after the pinned entry. The log brings it, so it is not copied and needs
-    /// no tombstone; else every write during a fill would leave one.
+    /// Whether a record is an event that entered its outbox after the pinned entry. The log brings it, so it
+    /// is not copied and needs no tombstone; else every write during a fill would leave one.
     fn is_left_to_log(&self, map: MapId, record: &Record) -> bool {
         map.is_outbox() && record.row_version().0 > self.pinned.0
     }

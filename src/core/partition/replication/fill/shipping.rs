@@ -1,7 +1,9 @@
-//! Log shipping: a learner with a disk gets the primary's whole log before its rows, so that tokens stay valid (protocol rule 43).
+//! Log shipping: a learner with a disk gets the primary's whole log before its rows, so that tokens stay
+//! valid (protocol rule 43).
 //!
-//! Entries travel oldest first, a page at a time, from disk to disk. Once the rest is in the primary's memory, the fill is pinned:
-//! the entries up to there follow, then [`Part::Begin`]. The learner logs all later entries too, so its log has no gap.
+//! Entries travel oldest first, a page at a time, from disk to disk. Once the rest is in the primary's
+//! memory, the fill is pinned: the entries up to there follow, then [`Part::Begin`]. The learner logs all
+//! later entries too, so its log has no gap.
 
 use std::{mem, sync::Arc};
 
@@ -62,8 +64,8 @@ impl Shipper {
             Read::Idle if state.persistence.is_logging() && !Mutant::ShipsNoOlderLog.is_on() => {
                 let after = Position { seq: after, ..floor };
                 let max_bytes = self.page_bytes();
-                // Read past the start of the log in memory, which will have advanced by the time that the learner has
-                // the page.
+                // Read past the start of the log in memory, which will have advanced by the time that the
+                // learner has the page.
                 Read::Wanted(LogRange { after, upto: state.committed().seq, max_bytes, may_skip: true })
             }
             Read::Wanted(_) | Read::UnderWay => read,
@@ -133,8 +135,8 @@ impl Shipper {
 pub(crate) struct Shipment(Option<(Epoch, u32)>);
 
 impl Shipment {
-    /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, starts a new log. False if
-    /// the page is malformed.
+    /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, starts a new
+    /// log. False if the page is malformed.
     pub(crate) fn take(
         &mut self,
         (fill, number): (Epoch, u32),

@@ -1,4 +1,5 @@
-//! Rules 59 and 78: in a state map, a write that changes an input is decided on fresh context, and any other keeps what was decided.
+//! Rules 59 and 78: in a state map, a write that changes an input is decided on fresh context, and any other
+//! keeps what was decided.
 
 use embergrid_base::types::{Epoch, JobId};
 

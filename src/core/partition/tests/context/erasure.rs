@@ -1,4 +1,5 @@
-//! Rule 95: what an erasure takes and what it leaves. The simulator has the races between its stages and writes.
+//! Rule 95: what an erasure takes and what it leaves. The simulator has the races between its stages and
+//! writes.
 
 use std::future::ready;
 

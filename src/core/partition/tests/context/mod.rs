@@ -1,5 +1,5 @@
-//! Labels, context and computed columns on the bench. The cluster has one partition, which exchanges messages with itself; the
-//! tests hold them back, repeat them and drop them.
+//! Labels, context and computed columns on the bench. The cluster has one partition, which exchanges messages
+//! with itself; the tests hold them back, repeat them and drop them.
 
 mod adverse;
 pub(crate) mod amendments;
@@ -245,8 +245,8 @@ impl Payments {
         }
     }
 
-    /// The row's name, its labels and its derived columns in alphabetical order, without nulls and without the status `served`.
-    /// None if the map is gone.
+    /// The row's name, its labels and its derived columns in alphabetical order, without nulls and without
+    /// the status `served`. None if the map is gone.
     fn shown(&self, record: &Record) -> Option<String> {
         let schema = self.bench.catalog.map("payments").ok()?.schema()?;
         let key = Key::from_packed(record.key()).unwrap();

@@ -1,4 +1,5 @@
-//! A section that counts by one column, and is read by another. Here a card pays a shop, which may pay in turn.
+//! A section that counts by one column, and is read by another. Here a card pays a shop, which may pay in
+//! turn.
 
 use super::*;
 

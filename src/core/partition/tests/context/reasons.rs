@@ -20,7 +20,8 @@ fn binding(reasons: &str) -> Command {
 }
 
 impl Payments {
-    /// With the row `a1`, whose reasons are requested under the ticket 2. One late score is requested at a time.
+    /// With the row `a1`, whose reasons are requested under the ticket 2. One late score is requested at a
+    /// time.
     fn explaining() -> Self {
         let mut map = Payments::of(1, Limits { rescoring: 1, ..Limits::default() }, &[]);
         map.apply(binding(WHY));

@@ -1,4 +1,5 @@
-//! Rule 28: the first write fixes an event. Later writes change its labels, and only a correction changes anything else.
+//! Rule 28: the first write fixes an event. Later writes change its labels, and only a correction changes
+//! anything else.
 
 use embergrid_base::row::{CORRECTED, Patcher};
 

@@ -1,4 +1,5 @@
-//! Rolling features on the bench. Rules 34 and 35, which take several replicas, are tested with the worker's cluster.
+//! Rolling features on the bench. Rules 34 and 35, which take several replicas, are tested with the worker's
+//! cluster.
 
 mod backfill;
 mod changes;

@@ -1,5 +1,5 @@
-//! A model of the control group, as far as one partition sees it: compare-and-set on the epoch, and who may be
-//! promoted.
+//! A model of the control group, as far as one partition sees it: compare-and-set on the epoch, and who may
+//! be promoted.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +39,8 @@ pub(crate) enum Command {
 }
 
 impl Control {
-    /// As many replicas in sync, on as many nodes, with the node's number as their join ids; the first is the primary.
+    /// As many replicas in sync, on as many nodes, with the node's number as their join ids; the first is the
+    /// primary.
     pub(crate) fn new(in_sync: u64, min_in_sync: usize) -> Self {
         let replica = |number| Replica { join: JoinId(number), node: NodeId(number) };
         let configuration = Configuration {

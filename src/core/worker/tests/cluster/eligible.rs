@@ -1,4 +1,5 @@
-//! Rule 4: a removed replica that nothing can have committed without comes back without a copy, or takes over.
+//! Rule 4: a removed replica that nothing can have committed without comes back without a copy, or takes
+//! over.
 
 use super::*;
 use crate::partition::RoleKind;

@@ -1,4 +1,5 @@
-//! Rules 23, 24 and 108: a new primary serves before it has looked at its rows, and nobody reads those that have expired meanwhile.
+//! Rules 23, 24 and 108: a new primary serves before it has looked at its rows, and nobody reads those that
+//! have expired meanwhile.
 
 use super::*;
 use crate::{
@@ -8,7 +9,8 @@ use crate::{
     partition::PutMode,
 };
 
-/// The rows `0` to `599` expire while the primary is down, and `kept` does not. The second node has just begun to serve.
+/// The rows `0` to `599` expire while the primary is down, and `kept` does not. The second node has just
+/// begun to serve.
 fn failed_over() -> Cluster {
     let mut cluster = Cluster::new(2, 2, 1);
     for key in 0..600 {

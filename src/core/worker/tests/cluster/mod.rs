@@ -81,7 +81,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// As many hosts, the first of them in sync from the beginning; the first one is the primary. Nothing was said yet.
+    /// As many hosts, the first of them in sync from the beginning; the first one is the primary. Nothing was
+    /// said yet.
     pub(crate) fn silent(hosts: u64, in_sync: u64, min_in_sync: usize, view: Arc<View>) -> Self {
         let control = Control::new(in_sync, min_in_sync);
         let limits = Limits { min_in_sync, ..Limits::default() };
@@ -216,7 +217,8 @@ impl Cluster {
         self.perform(letter.to, effects);
     }
 
-    /// Delivers the frames in the bag for which `is_wanted`, in order; what they bring about stays in the bag.
+    /// Delivers the frames in the bag for which `is_wanted`, in order; what they bring about stays in the
+    /// bag.
     pub(crate) fn deliver_if(&mut self, is_wanted: impl Fn(&Letter) -> bool) -> usize {
         let (wanted, others): (Vec<_>, Vec<_>) = self.bag.drain(..).partition(is_wanted);
         self.bag = others;
@@ -243,7 +245,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers everything, and all that follows from it, without time passing. Proposals stay where they are.
+    /// Delivers everything, and all that follows from it, without time passing. Proposals stay where they
+    /// are.
     pub(crate) fn settle(&mut self) {
         for _ in 0..10_000 {
             (1..=self.hosts.len() as u64).for_each(|node| self.flush(node));

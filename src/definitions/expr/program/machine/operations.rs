@@ -1,5 +1,5 @@
-//! The operations that compute values. Those of primitives are loops over a register, and the others take lane by lane. Both call
-//! the interpreter's functions.
+//! The operations that compute values. Those of primitives are loops over a register, and the others take
+//! lane by lane. Both call the interpreter's functions.
 
 use smallvec::SmallVec;
 

@@ -22,10 +22,11 @@ use planes::Planes;
 
 /// The minimum number of channels at which Winograd's saved multiplications outweigh its extra additions.
 const LEAST: usize = 4;
-/// The largest `filters * channels` whose weights the caches supply fast enough: every few tiles read all of them.
+/// The largest `filters * channels` whose weights the caches supply fast enough: every few tiles read all of
+/// them.
 const MAX_CHANNEL_PAIRS: usize = 1 << 16;
-/// Magnitude limits for weights and for inputs. Above them, intermediate values could overflow although the result is
-/// finite.
+/// Magnitude limits for weights and for inputs. Above them, intermediate values could overflow although the
+/// result is finite.
 const LARGEST: [f32; 2] = [(1_u64 << 32) as f32, (1_u64 << 60) as f32];
 
 /// The largest padded input, in elements, whose buffer is reused between calls.
@@ -67,17 +68,19 @@ pub(super) struct Tiled {
     bias: Vec<f32>,
     /// The Winograd-transformed weights, if there are enough channels.
     transformed: Option<Vec<Block>>,
-    /// The untransformed weights. If there are transformed ones, these are needed only for inputs of too large a
-    /// magnitude.
+    /// The untransformed weights. If there are transformed ones, these are needed only for inputs of too
+    /// large a magnitude.
     plain: OnceLock<Vec<Block>>,
     /// Whether to apply Relu, and whether to apply a 2x2 MaxPool.
     pub(super) relu: bool,
     pub(super) pool: bool,
-    /// Whether the input and the output, respectively, are channel-blocked: `[batch, blocks, height, width, lanes]`.
+    /// Whether the input and the output, respectively, are channel-blocked:
+    /// `[batch, blocks, height, width, lanes]`.
     pub(super) blocked: [bool; 2],
     /// The layout of the first input, cached because most models see only one image size.
     layout: OnceLock<Layout>,
-    /// The buffers of the last call with that layout. Zeroing new ones would take a tenth of a small image's time.
+    /// The buffers of the last call with that layout. Zeroing new ones would take a tenth of a small image's
+    /// time.
     workspace: Mutex<Option<Workspace>>,
 }
 

@@ -21,7 +21,8 @@ impl Planes {
         channels.next_multiple_of(self.beside) * self.rows * self.columns
     }
 
-    /// The offset of a row of a channel. Uses shifts, because a division would take longer than copying the row.
+    /// The offset of a row of a channel. Uses shifts, because a division would take longer than copying the
+    /// row.
     fn at(self, channel: usize, row: usize) -> usize {
         let block = channel >> self.beside.trailing_zeros();
         let position = (block * self.rows + row) * self.columns + self.first;

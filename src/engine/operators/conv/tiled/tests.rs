@@ -1,4 +1,5 @@
-//! Small integers stay exact through the Winograd transforms, so results must match the direct loop bit for bit.
+//! Small integers stay exact through the Winograd transforms, so results must match the direct loop bit for
+//! bit.
 
 use proptest::prelude::*;
 use pulp::Arch;

@@ -1,6 +1,6 @@
-//! Winograd's minimal filtering algorithm F(2x2, 3x3), following Lavin and Gray, "Fast algorithms for convolutional
-//! neural networks" (CVPR 2016). Four outputs take 16 multiplications per channel instead of 36. All filters share the
-//! input transform, and all channels share the output transform.
+//! Winograd's minimal filtering algorithm F(2x2, 3x3), following Lavin and Gray, "Fast algorithms for
+//! convolutional neural networks" (CVPR 2016). Four outputs take 16 multiplications per channel instead
+//! of 36. All filters share the input transform, and all channels share the output transform.
 
 use aligned_vec::{AVec, avec};
 use pulp::Simd;
@@ -10,7 +10,8 @@ use super::{
     layout::{Finish, Layout},
 };
 
-/// Tiles accumulated at a time, with 16 and with 32 registers: as many as fit, because each such group reads all weights.
+/// Tiles accumulated at a time, with 16 and with 32 registers: as many as fit, because each such group reads
+/// all weights.
 const GROUP: [usize; 2] = [5, 10];
 /// Elements in a tile's 4x4 input patch, and so multiplications per tile and channel.
 const POSITIONS: usize = 16;
@@ -105,7 +106,8 @@ fn in_groups<S: Simd, const TILES: usize>(
     }
 }
 
-/// Multiplies the transformed input of a few tiles by `R` vectors of filters, then applies the output transform.
+/// Multiplies the transformed input of a few tiles by `R` vectors of filters, then applies the output
+/// transform.
 #[inline(always)]
 fn products<'a, S: Simd, const R: usize, const TILES: usize>(
     simd: S,

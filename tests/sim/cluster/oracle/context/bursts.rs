@@ -1,6 +1,8 @@
-//! "Of two events with one time, exactly one counts the other; in a batch, the later one does" (rules 92 and 93).
+//! "Of two events with one time, exactly one counts the other; in a batch, the later one does" (rules 92 and
+//! 93).
 //!
-//! Pairs are judged when their second row commits, unless a new primary or a timeout may have come between them.
+//! Pairs are judged when their second row commits, unless a new primary or a timeout may have come between
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,8 @@ const TURN_US: u64 = 900_000;
 pub(crate) struct Bursts {
     /// By the name of the entity, its value, and the digit.
     sent: BTreeMap<(&'static str, i64, u32), Sent>,
-    /// The epochs in which primaries were seen, and whether they served. One that hands over at once is never seen serving.
+    /// The epochs in which primaries were seen, and whether they served. One that hands over at once is never
+    /// seen serving.
     primaries: BTreeSet<(PartitionId, Generation, Epoch, bool)>,
     /// When a primary of each partition last entered an epoch, or began to serve in one.
     began_us: BTreeMap<PartitionId, u64>,

@@ -1,4 +1,5 @@
-//! A lookup sees every write that was committed before its row was sent, and none that is uncommitted (rule 61).
+//! A lookup sees every write that was committed before its row was sent, and none that is uncommitted (rule
+//! 61).
 
 use std::collections::BTreeMap;
 

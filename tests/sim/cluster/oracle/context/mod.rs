@@ -1,7 +1,9 @@
-//! "A row's context has what was acknowledged before it was sent, and each event at most once" (protocol rules 59 to 68).
+//! "A row's context has what was acknowledged before it was sent, and each event at most once" (protocol
+//! rules 59 to 68).
 //!
-//! The oracle takes events and customers from the rows in the logs of all partitions. It judges values at three moments: when a
-//! partition answers a read, when a row commits or a dry run is answered, and in every window state at the end of the run.
+//! The oracle takes events and customers from the rows in the logs of all partitions. It judges values at
+//! three moments: when a partition answers a read, when a row commits or a dry run is answered, and in every
+//! window state at the end of the run.
 
 mod bursts;
 mod lookups;
@@ -96,7 +98,8 @@ impl Oracles {
             .try_for_each(|series| ledger.events.check_committed(series, row))
     }
 
-    /// A primary of this generation replies to the request `id`. `is_early` says that it may not have waited for the delivery.
+    /// A primary of this generation replies to the request `id`. `is_early` says that it may not have waited
+    /// for the delivery.
     pub(crate) fn note_reply(
         &mut self,
         id: Option<RequestId>,
@@ -119,7 +122,8 @@ impl Oracles {
         let Some(generation) = generation(partition) else { return Ok(()) };
         let version = outcome.version.unwrap_or(record.row_version());
 
-        // A repeat is answered with the version of an earlier write, and does not wait for the events of that write.
+        // A repeat is answered with the version of an earlier write, and does not wait for the events of that
+        // write.
         let timeline = self.partitions[usize::from(partition.0)].of(generation);
         let entry = timeline.and_then(|timeline| timeline.upto(Seq(version.0)).last());
         let writer = entry.and_then(|entry| entry.answered.as_ref()).map(|answered| answered.id);

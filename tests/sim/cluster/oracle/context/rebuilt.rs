@@ -1,5 +1,5 @@
-//! After a rebuild at rest, the live windows count exactly the stored rows, whatever was lost before (rule 91). During the storm,
-//! the oracle of windows judges rebuilt states like any others.
+//! After a rebuild at rest, the live windows count exactly the stored rows, whatever was lost before (rule
+//! 91). During the storm, the oracle of windows judges rebuilt states like any others.
 
 use std::collections::BTreeMap;
 

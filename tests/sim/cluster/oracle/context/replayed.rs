@@ -1,7 +1,9 @@
-//! A replay gives a row the events that were admitted before it, each once. A recompute gives it all earlier events (rule 67).
+//! A replay gives a row the events that were admitted before it, each once. A recompute gives it all earlier
+//! events (rule 67).
 //!
-//! The oracle does not know when a replay has read a partition. So an event must count if it was committed before the replay began
-//! or before the row was, and may count if it was committed later. The same holds for the reversal of a label.
+//! The oracle does not know when a replay has read a partition. So an event must count if it was committed
+//! before the replay began or before the row was, and may count if it was committed later. The same holds for
+//! the reversal of a label.
 
 use std::collections::BTreeMap;
 
@@ -166,7 +168,8 @@ impl Replays {
         let read = Read { replays: self, partitions, enricher, key, row: new };
         for series in &SERIES {
             if is_changed(series) || is_filled(series, new) && (is_recomputed || !is_filled(series, old)) {
-                // A recompute also fills the series that a row lacks, and nothing shows which kind of job has done that.
+                // A recompute also fills the series that a row lacks, and nothing shows which kind of job has
+                // done that.
                 seen.replayed_events += match read.check_series(series, is_recomputed) {
                     Err(_) if self.is_recompute && !is_recomputed => read.check_series(series, true),
                     checked => checked,

@@ -1,5 +1,5 @@
-//! What a purchase shows by itself: missed sections (rule 60), its label (rule 66), its computed columns (rule 68) and its
-//! decision (rule 78).
+//! What a purchase shows by itself: missed sections (rule 60), its label (rule 66), its computed columns
+//! (rule 68) and its decision (rule 78).
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
     Some(row.schema().columns()[row.schema().column(series.sum())?].since())
 }
 
-/// A section with a key is null if and only if the row names it as missed. An added series is also null until it is ready. Returns
-/// the number of names.
+/// A section with a key is null if and only if the row names it as missed. An added series is also null until
+/// it is ready. Returns the number of names.
 pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, String> {
     let is_null = |series: &Series| value(row, series.sum()).is_null();
     let mut null = BTreeSet::new();
@@ -53,7 +53,8 @@ pub(super) fn check_computed(row: RowRef<'_>) -> Verdict {
     })
 }
 
-/// Each change of a label adds a time, after that of its row and after the others. No write makes a label null again.
+/// Each change of a label adds a time, after that of its row and after the others. No write makes a label
+/// null again.
 pub(super) fn check_label(old: Option<RowRef<'_>>, new: RowRef<'_>) -> Verdict {
     let label = value(new, "is_fraud");
     let before = old.map(label_changes).unwrap_or_default();
@@ -80,8 +81,8 @@ pub(super) fn check_decision(row: RowRef<'_>) -> Verdict {
     ensure(value(row, "decision") == Scalar::Str(expected), || format!("the decision is not {expected}"))
 }
 
-/// A later write keeps the windows and the lookup. So does history that corrects a row, after its live repeat has overtaken it, but
-/// the lookup of another customer is then missing (rule 59).
+/// A later write keeps the windows and the lookup. So does history that corrects a row, after its live repeat
+/// has overtaken it, but the lookup of another customer is then missing (rule 59).
 pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
     // A computed column follows a correction.
     let is_context = |(name, _): &(&str, Scalar<'_>)| *name != "excess";
@@ -94,7 +95,8 @@ pub(super) fn check_kept(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
     })
 }
 
-/// Once the added series are ready, every row has been sent with them. A recovery may have undone that (rule 64).
+/// Once the added series are ready, every row has been sent with them. A recovery may have undone that (rule
+/// 64).
 pub(super) fn check_seeded(enricher: &Enricher, history: &History) -> Verdict {
     let timeline = history.timeline();
     let rows =

@@ -1,8 +1,9 @@
-//! The windows of other entities count each committed event at most once, and each one that is promised (rules 62 to 64).
+//! The windows of other entities count each committed event at most once, and each one that is promised
+//! (rules 62 to 64).
 //!
-//! An event is excused only by the loss of an entry: of the one that folded it, of its own while it was undelivered, or of a later
-//! epoch's that took its place before a reset recovered it. All other events count, also those before and after the reset of
-//! their source or their target.
+//! An event is excused only by the loss of an entry: of the one that folded it, of its own while it was
+//! undelivered, or of a later epoch's that took its place before a reset recovered it. All other events
+//! count, also those before and after the reset of their source or their target.
 
 use std::collections::BTreeMap;
 
@@ -152,7 +153,8 @@ impl Events {
         self.acknowledged.entry((source, generation, Seq(version.0))).or_insert(now_us);
     }
 
-    /// An entry that only a reset has committed was not acknowledged: a reply with its seq was for a later epoch's entry.
+    /// An entry that only a reset has committed was not acknowledged: a reply with its seq was for a later
+    /// epoch's entry.
     fn acknowledged_us(&self, partitions: &[History], event: &Event) -> Option<u64> {
         let Position { generation, seq, .. } = event.position;
         let timeline = partitions[usize::from(event.source.0)].of(generation)?;
@@ -162,8 +164,9 @@ impl Events {
             .filter(|_| timeline.is_here(event.position))
     }
 
-    /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry of the source that is
-    /// lost: a reset may recover a copy whose last entries another primary had replaced.
+    /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry
+    /// of the source that is lost: a reset may recover a copy whose last entries another primary had
+    /// replaced.
     fn is_lost(&self, partitions: &[History], event: &Event) -> bool {
         if self.is_rebuilt && !survives(partitions, event.source, event.position) {
             return true;
@@ -184,7 +187,8 @@ impl Events {
         self.check(&[], (*series, entity), &values, i64::MAX, |_| false, |_, committed| committed).map(drop)
     }
 
-    /// The values of a row whose own events are not noted yet. Returns the number of events that were promised to it.
+    /// The values of a row whose own events are not noted yet. Returns the number of events that were
+    /// promised to it.
     pub(super) fn check_row(
         &self,
         partitions: &[History],
@@ -250,9 +254,9 @@ impl Events {
         Ok(())
     }
 
-    /// The values count nothing but events up to the time `until`, and all of them that are owed. A label may be absent once
-    /// its reversal is committed, and must be once that is owed. Returns the number of owed events.
-    /// `most` says how often a digit may count if that is more often than its committed events.
+    /// The values count nothing but events up to the time `until`, and all of them that are owed. A label may
+    /// be absent once its reversal is committed, and must be once that is owed. Returns the number of owed
+    /// events. `most` says how often a digit may count if that is more often than its committed events.
     fn check(
         &self,
         partitions: &[History],

@@ -1,7 +1,7 @@
 //! A feature that is added counts the rows that its job has found, and all events since (rule 36).
 //!
-//! A stored row gets what it would have been served by the rows that were created before it, or nothing where its window reaches
-//! back to an expired row (rule 67).
+//! A stored row gets what it would have been served by the rows that were created before it, or nothing where
+//! its window reaches back to an expired row (rule 67).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,8 @@ pub(super) struct Snapshot {
 }
 
 impl Ledger {
-    /// A job reads the rows of the map, given in the order of their keys, after a barrier at `as_of`. A pass reads them again for each
-    /// range of cards, and owes only the cards that had rows each time.
+    /// A job reads the rows of the map, given in the order of their keys, after a barrier at `as_of`. A pass
+    /// reads them again for each range of cards, and owes only the cards that had rows each time.
     pub(crate) fn read_by_job(
         &mut self,
         rows: &[Record],
@@ -107,7 +107,8 @@ impl Ledger {
         self.check_filled(old, new, self.snapshot.as_of)
     }
 
-    /// The last job is done: all features are ready, and no row that a finished pass has read lacks one without a reason.
+    /// The last job is done: all features are ready, and no row that a finished pass has read lacks one
+    /// without a reason.
     pub(crate) fn check_backfilled(&self, rows: &[Record]) -> Verdict {
         ensure(self.ready == self.defined, || "the backfill is done, and features are not ready".into())?;
         // The row that has made another one late may be gone by now.

@@ -1,7 +1,9 @@
-//! "A row's rolling features count exactly the earlier committed events of its entity" (protocol rules 27 to 36).
+//! "A row's rolling features count exactly the earlier committed events of its entity" (protocol rules 27 to
+//! 36).
 //!
-//! The oracle keeps each card's payments in lists, taken from the rows in the log. It reads neither packed events nor
-//! window states. A row that has counted an event which was lost, refused or committed after it disagrees with the lists.
+//! The oracle keeps each card's payments in lists, taken from the rows in the log. It reads neither packed
+//! events nor window states. A row that has counted an event which was lost, refused or committed after it
+//! disagrees with the lists.
 
 mod backfill;
 mod reads;
@@ -35,7 +37,8 @@ pub(crate) struct Ledger {
     cards: BTreeMap<i64, Vec<Version>>,
     /// What a backfill has read last.
     snapshot: Snapshot,
-    /// The barrier of the last finished pass. Another pass may begin while that one's report is in flight, and need not finish.
+    /// The barrier of the last finished pass. Another pass may begin while that one's report is in flight,
+    /// and need not finish.
     backfilled_up_to: Seq,
     /// The rows that a job has found to be too late, by the entries that created them.
     replayed_late: BTreeSet<Seq>,
@@ -57,7 +60,8 @@ struct Version {
 struct Card {
     /// What the features of each stage count.
     counted: [Vec<Payment>; STAGES.len()],
-    /// A backfill found no row of it. Its events from about the time when the stage was added may count or not.
+    /// A backfill found no row of it. Its events from about the time when the stage was added may count or
+    /// not.
     is_unknown: [bool; STAGES.len()],
     /// All that backfills have folded. A corrected row may be newer than any event.
     backfilled: Vec<Payment>,

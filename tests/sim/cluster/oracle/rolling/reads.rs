@@ -1,4 +1,5 @@
-//! A dry run and a read of features count the events that were committed at some moment of the call (rule 29).
+//! A dry run and a read of features count the events that were committed at some moment of the call (rule
+//! 29).
 
 use embergrid_base::types::{Key, Seq};
 use embergrid_core::partition::{Op, Outcome};
@@ -32,8 +33,8 @@ impl Ledger {
     }
 }
 
-/// Whether a dry run with this tip may show these values over the row of `first`. Another tip reads `unseen` again, at a moment
-/// that the oracle does not know.
+/// Whether a dry run with this tip may show these values over the row of `first`. Another tip reads `unseen`
+/// again, at a moment that the oracle does not know.
 fn shows_first_write(card: &Card, first: &Payment, tip: Option<i64>, mut values: Values) -> bool {
     if tip == first.tip {
         return card.allows(0, first, &values, None);

@@ -1,4 +1,5 @@
-//! Features by their definition: a list of payments is filtered and aggregated anew each time (rules 27 and 31).
+//! Features by their definition: a list of payments is filtered and aggregated anew each time (rules 27 and
+//! 31).
 
 use std::collections::BTreeSet;
 

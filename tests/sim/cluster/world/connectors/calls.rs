@@ -1,5 +1,5 @@
-//! The calls of a source to the primaries (`connectors::source::calls`). A call or its reply may be lost, and a call that has timed
-//! out may still take effect.
+//! The calls of a source to the primaries (`connectors::source::calls`). A call or its reply may be lost, and
+//! a call that has timed out may still take effect.
 
 use embergrid_base::types::{Error, Generation, Key, MapId, NodeId, Offset, PartitionId, SplitId};
 use embergrid_core::partition::{Origin, Watermark, WorkReply};
@@ -13,7 +13,8 @@ use crate::cluster::world::World;
 pub(in crate::cluster::world) const CONNECTORS: u32 = 2;
 
 impl World {
-    /// Sends a call to the node that leads a partition as far as the caller knows. Returns its tag, and the time of its timeout.
+    /// Sends a call to the node that leads a partition as far as the caller knows. Returns its tag, and the
+    /// time of its timeout.
     pub(super) fn call(
         &mut self,
         node: NodeId,

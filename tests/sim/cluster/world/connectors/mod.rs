@@ -1,5 +1,5 @@
-//! Runs with connectors. Each node runs the tasks that its catalog places on it, as `connectors::supervisor` does, and may be late
-//! in stopping them.
+//! Runs with connectors. Each node runs the tasks that its catalog places on it, as `connectors::supervisor`
+//! does, and may be late in stopping them.
 //!
 //! - [`source`], [`sink`]: the tasks, around the real `SourceReader` and `SinkWriter`;
 //! - [`calls`]: the calls of a source to the primaries;

@@ -1,4 +1,5 @@
-//! Runs whose source reads the simulated [`Origin`]: when its table changes, and when the features of its map get copies.
+//! Runs whose source reads the simulated [`Origin`]: when its table changes, and when the features of its map
+//! get copies.
 
 use embergrid_base::types::PartitionId;
 use embergrid_core::mapping::Mapping;
@@ -11,8 +12,8 @@ use crate::cluster::world::{PARTITIONS, World};
 use crate::orders::{self, COPIES, Protocol, Setup};
 use crate::readings::SOURCE;
 
-/// The pause of a single writer after its transaction has taken effect. Any two wall clocks differ by less than this, so all nodes
-/// agree on the order of its transactions.
+/// The pause of a single writer after its transaction has taken effect. Any two wall clocks differ by less
+/// than this, so all nodes agree on the order of its transactions.
 const PAUSE_US: u64 = 110_000;
 /// How often a single writer looks whether its transaction has taken effect.
 const POLL_US: u64 = 10_000;

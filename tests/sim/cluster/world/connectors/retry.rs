@@ -1,4 +1,5 @@
-//! Retries of dead letters (`connectors::retry`), at their worst: all nodes run them at once, and none ever removes a letter.
+//! Retries of dead letters (`connectors::retry`), at their worst: all nodes run them at once, and none ever
+//! removes a letter.
 
 use embergrid_base::types::{NodeId, Offset, SplitId};
 use embergrid_core::ingest::{Postmark, Retry, Ruling};

@@ -1,5 +1,5 @@
-//! The task of a sink. It takes its target over and drives a `SinkWriter` as `connectors::sink` does, with a subscription to the
-//! real feeds. A commit may reach the target after its task has ended.
+//! The task of a sink. It takes its target over and drives a `SinkWriter` as `connectors::sink` does, with a
+//! subscription to the real feeds. A commit may reach the target after its task has ended.
 
 use std::sync::Arc;
 
@@ -127,7 +127,8 @@ impl World {
         self.dice.below(if is_slow { 400_000 } else { 10_000 })
     }
 
-    /// Ends a commit, writes what has come, and begins the next commit if it is due. Returns false if a commit has failed.
+    /// Ends a commit, writes what has come, and begins the next commit if it is due. Returns false if a
+    /// commit has failed.
     fn move_changes(&mut self, task: TaskId, sink: usize, attempt: &mut Attempt) -> bool {
         let now_us = self.mono_us(task.node);
         if let Some((number, commit)) = &attempt.committing {

@@ -1,5 +1,5 @@
-//! The task of the source on one node. It drives a `SourceReader` as `connectors::source::driver` does, and finds and reads splits
-//! as the Kafka source does.
+//! The task of the source on one node. It drives a `SourceReader` as `connectors::source::driver` does, and
+//! finds and reads splits as the Kafka source does.
 
 use std::collections::BTreeMap;
 
@@ -190,7 +190,8 @@ impl World {
         }
     }
 
-    /// Hands the next records of each open split to the merge. Those of a table wait until the older splits are committed.
+    /// Hands the next records of each open split to the merge. Those of a table wait until the older splits
+    /// are committed.
     fn fetch(&mut self, Attempt { reader, merge, splits, .. }: &mut Attempt) {
         let is_merged = self.is_merged();
         let seen_us = self.now_us;
@@ -245,7 +246,8 @@ impl World {
         }
     }
 
-    /// The known fault that keeps offsets apart from the rows: the catalog has them even when a partition has lost its records.
+    /// The known fault that keeps offsets apart from the rows: the catalog has them even when a partition has
+    /// lost its records.
     fn store_offsets(&mut self, attempt: &Attempt) {
         let catalog = self.control.latest().clone();
         let source: &Source = &catalog.sources()[SOURCE];
@@ -279,8 +281,8 @@ impl World {
         }
     }
 
-    /// Has a partition that has lost records of older splits answer with a gap. A real source closes those splits; here they stay open,
-    /// so that the oracle can demand every record.
+    /// Has a partition that has lost records of older splits answer with a gap. A real source closes those
+    /// splits; here they stay open, so that the oracle can demand every record.
     fn require_older_splits(&self, attempt: &Attempt, partition: PartitionId, batch: &mut SourceBatch) {
         let Some(newest) = batch.records.iter().map(|record| record.split).max() else { return };
         for (&split, (older, _)) in attempt.splits.range(..newest) {

@@ -1,6 +1,6 @@
-//! Three hosts, a bad network and a nervous control group, by seed. The oracles: whatever is committed is committed
-//! everywhere and once; an answer is what is committed; a read that a lease covers is never old; after the storm, all
-//! replicas are equal.
+//! Three hosts, a bad network and a nervous control group, by seed. The oracles: whatever is committed is
+//! committed everywhere and once; an answer is what is committed; a read that a lease covers is never old;
+//! after the storm, all replicas are equal.
 
 mod heal;
 mod seen;
@@ -271,7 +271,8 @@ impl Chaos {
                 self.seen.handed_over += usize::from(is_applied);
                 if is_applied {
                     if self.dice.chance(300) {
-                        // The old primary is cut off before it learns of the hand-over: the next primary goes on without it.
+                        // The old primary is cut off before it learns of the hand-over: the next primary goes
+                        // on without it.
                         self.cluster.control.command(Command::Fail(by), self.cluster.now_us);
                     }
                     self.spread();
@@ -413,7 +414,8 @@ impl Chaos {
     }
 }
 
-// The seeds take as long as all other tests of this crate together, so two tests share them and run at the same time.
+// The seeds take as long as all other tests of this crate together, so two tests share them and run at the
+// same time.
 #[test]
 fn the_promises_hold_with_the_first_half_of_the_seeds() {
     assert_promises_hold(0..SEEDS / 2);
