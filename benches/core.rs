@@ -9,25 +9,25 @@ mod arguments;
 #[allow(dead_code, reason = "each bench uses its part")]
 mod report;
 
-use std::hint::black_box;
-use std::sync::Arc;
+use std::{hint::black_box, sync::Arc};
 
 use arguments::Arguments;
 use bytes::Bytes;
-use embergrid_base::row::{Builder, Column, Kind, Scalar, Schema};
-use embergrid_base::types::{
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_base::row::{Builder, Column, Kind, Scalar, Schema, schema_file::MapFile};
+use embergrid_catalog::{
+    Catalog, Command, Configuration, ElementKind, Founding, InputSignature, ModelKind, ModelVersion, Node,
+    NullPolicy, OutputRole, OutputSignature, Replica,
+};
+use embergrid_core::{
+    binding::{Score, ScoreValue},
+    partition::{Core, Effect, Input, Limits, Op, Origin, PutMode, Request, Setup, Timing, View},
+    store::Cursor,
+};
+use embergrid_types::{
     Digest, Epoch, Generation, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId, RequestId, SchemaId,
     SessionId, Timestamp,
 };
-use embergrid_core::binding::{Score, ScoreValue};
-use embergrid_core::catalog::{
-    BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, ModelKind,
-    ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
-};
-use embergrid_core::partition::{
-    Core, Effect, Input, Limits, Op, Origin, PutMode, Request, Setup, Timing, View,
-};
-use embergrid_core::store::Cursor;
 use report::{Cell, Report};
 
 const PARTITIONS: usize = 271;

@@ -17,8 +17,10 @@ mod report;
 #[path = "harness/rounds.rs"]
 mod rounds;
 
-use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::{
+    hint::black_box,
+    time::{Duration, Instant},
+};
 
 use arguments::Arguments;
 use embergrid_engine::{Backend, Format, Model, Options, TensorView};

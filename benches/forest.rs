@@ -15,9 +15,7 @@ mod report;
 #[path = "harness/rounds.rs"]
 mod rounds;
 
-use std::alloc::System;
-use std::hint::black_box;
-use std::time::Instant;
+use std::{alloc::System, hint::black_box, time::Instant};
 
 use arguments::Arguments;
 use cap::Cap;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_client::{Client, Map};
-
 use harness::{Arguments, Cell, Report, Server, key};
 
 const VALUE: [u8; 128] = [b'x'; 128];

@@ -5,12 +5,13 @@
 //! line of JSON: the largest difference from the sample's outputs, and the microseconds of each operator. The
 //! time of a step is its median, which leaves out preemption.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::time::Instant;
+use std::{collections::BTreeMap, path::Path, time::Instant};
 
-use embergrid_engine::golden::{Sample, Tolerance, compare};
-use embergrid_engine::{Format, Limits, Model, Options, Tensor, read_model};
+use embergrid_engine::{
+    Format, Limits, Model, Options, Tensor,
+    golden::{Sample, Tolerance, compare},
+    read_model,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

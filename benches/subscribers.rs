@@ -16,13 +16,12 @@ use std::{
 };
 
 use embergrid_client::{Client, EventKind, Map, Sql, Subscribe};
-use serde::Serialize;
-use tokio::{runtime::Runtime, task::JoinSet};
-
 use harness::{
     Arguments, Cell, Load, NO_DURABILITY, Report, Server, TWO_COPIES, medians,
     pipelining::{drive, on_one_thread},
 };
+use serde::Serialize;
+use tokio::{runtime::Runtime, task::JoinSet};
 
 const SUBSCRIBERS: u64 = 1_000;
 /// The subscribers share this many connections.

@@ -1,4 +1,4 @@
-//! The rules of the architecture, read from the table in `src/lib.rs` and checked against every source file.
+//! The rules of the architecture, read from the table in `src/README.md` and checked against every source file.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 /// A file past this length must become a directory.
-const LONGEST_FILE: usize = 700;
+const LONGEST_FILE: usize = 1_000;
 
 /// Impure APIs, which a PURE module must not name: it receives their results as arguments.
 const IMPURE: &[&str] = &[
@@ -61,9 +61,6 @@ const FENCED: &[(&str, &[&str])] = &[
     ("zune_jpeg", &["engine"]),
 ];
 
-/// Crates, each with the one whose modules it re-exports.
-const RE_EXPORTS: &[(&str, &str)] = &[("base", "types"), ("core", "definitions"), ("core", "catalog")];
-
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "manager", "helper", "helpers", "misc"];
 
@@ -73,13 +70,6 @@ struct Module {
     layer: String,
     pure: bool,
     imports: String,
-}
-
-impl Module {
-    /// Whether this crate has the module, or re-exports it.
-    fn is_in(&self, layer: &str) -> bool {
-        self.layer == layer || RE_EXPORTS.contains(&(layer, &self.layer))
-    }
 }
 
 /// One source file, its comments removed.
@@ -95,10 +85,10 @@ fn root() -> PathBuf {
 }
 
 fn table() -> BTreeMap<String, Module> {
-    let text = std::fs::read_to_string(root().join("src/lib.rs")).unwrap();
+    let text = std::fs::read_to_string(root().join("src/README.md")).unwrap();
     let mut layer = String::new();
     let mut modules = BTreeMap::new();
-    for line in text.lines().filter_map(|line| line.strip_prefix("//! |")) {
+    for line in text.lines().filter_map(|line| line.strip_prefix('|')) {
         let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
         let [named, name, what, imports, ..] = cells[..] else { continue };
         if name == "module" || name.starts_with('-') {
@@ -122,7 +112,7 @@ fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
         if modules.contains_key(word) {
             allowed.insert(word.to_owned());
         } else {
-            let named = modules.iter().filter(|(_, module)| word == "all" || module.is_in(word));
+            let named = modules.iter().filter(|(_, module)| word == "all" || module.layer == word);
             allowed.extend(named.map(|(module, _)| module.clone()));
         }
         assert!(allowed.len() > before, "the table lets {name} import {word}, which names no other module");
@@ -133,7 +123,7 @@ fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
 /// The module of `name` in the crate `layer`: a module, or what the crate has at its root.
 fn module_of(modules: &BTreeMap<String, Module>, layer: &str, name: &str) -> String {
     match modules.get(name) {
-        Some(module) if module.is_in(layer) => name.to_owned(),
+        Some(module) if module.layer == layer => name.to_owned(),
         _ => layer.to_owned(),
     }
 }

@@ -1,19 +1,25 @@
 //! Our sides: maps on nodes in processes of their own, and the SDK.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-use std::time::Instant;
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Instant,
+};
 
 use embergrid_client::Client;
 use serde_json::json;
 
-use crate::cards::{Payment, Samples};
-use crate::harness::pipelining::{drive, on_one_thread};
-use crate::harness::{Load, NO_DURABILITY, Server, cpu_seconds};
-use crate::map::{binding, pack, put, schema, score};
-use crate::run::{Run, System};
-use crate::traffic::{self, Variant};
-use crate::windows::DEFINITIONS;
+use crate::{
+    cards::{Payment, Samples},
+    harness::{
+        Load, NO_DURABILITY, Server, cpu_seconds,
+        pipelining::{drive, on_one_thread},
+    },
+    map::{binding, pack, put, schema, score},
+    run::{Run, System},
+    traffic::{self, Variant},
+    windows::DEFINITIONS,
+};
 
 const CUSTOMERS: &str = "format = 1
     map = 'customers'

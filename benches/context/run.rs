@@ -1,8 +1,9 @@
 //! Runs of two sides, and their comparison.
 
-use crate::cards::Payment;
-use crate::harness::pipelining::Outcome;
-use crate::harness::{Cell, Load, Report, medians};
+use crate::{
+    cards::Payment,
+    harness::{Cell, Load, Report, medians, pipelining::Outcome},
+};
 
 /// A run with a larger share of missed reads does not count.
 const MAX_MISSED: f64 = 0.001;

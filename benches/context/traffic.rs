@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 use crate::cards::{self, Cards, Payment, Samples};
 

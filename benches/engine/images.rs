@@ -1,7 +1,9 @@
 //! Convolutions, pools and normalisations.
 
-use super::file::{Attribute, Kind, file, floats};
-use super::numbers;
+use super::{
+    file::{Attribute, Kind, file, floats},
+    numbers,
+};
 
 /// Models of one operator, for images of this many channels.
 pub(crate) fn operators(channels: usize) -> Vec<(&'static str, Vec<u8>)> {

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_client::Client;
-use embergrid_client::report::status::ClusterStatus;
+use embergrid_client::{Client, report::status::ClusterStatus};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::clock::now;
-use crate::harness::Server;
+use crate::{clock::now, harness::Server};
 
 /// A cluster that needs longer than this for anything hangs.
 const HANGS: Duration = Duration::from_secs(120);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::topology::partition_of;
-use embergrid_base::types::Key;
+use embergrid_types::Key;
 
 /// A key in each partition.
 pub(crate) fn a_key_of_each(partitions: u16) -> Vec<i64> {

@@ -12,8 +12,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::Key;
 use embergrid_client::{Map, PutOptions};
+use embergrid_types::Key;
 use tokio::task::JoinSet;
 
 use crate::{

@@ -1,21 +1,21 @@
 //! Callers that write all the time: one for each partition, with a key of its own there, so that the slowest
 //! partition is the caller that waits longest.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
 
-use embergrid_base::types::Result;
 use embergrid_client::{Client, Map, Put, Row};
+use embergrid_types::Result;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::clock::now;
-use crate::harness::Payments;
-use crate::keys::a_key_of_each;
-use crate::ledger::Ledger;
-use crate::waits::Waits;
+use crate::{clock::now, harness::Payments, keys::a_key_of_each, ledger::Ledger, waits::Waits};
 
 /// From an acknowledgement to the caller's next write. Without a pause they would take CPU time from the
 /// nodes.

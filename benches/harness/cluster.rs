@@ -1,10 +1,14 @@
 //! Clusters on this machine: each node a process with a data folder of its own.
 
-use std::net::{TcpListener, UdpSocket};
-use std::time::Duration;
+use std::{
+    net::{TcpListener, UdpSocket},
+    time::Duration,
+};
 
-use super::Server;
-use super::server::{DATA, embergrid, folder_on_disk, free_port, is_ready};
+use super::{
+    Server,
+    server::{DATA, embergrid, folder_on_disk, free_port, is_ready},
+};
 
 /// The setting for nodes that are compared with a Redis without persistence.
 pub(crate) const NO_DURABILITY: (&str, &str) = ("EMBERGRID_STORAGE__DURABILITY", "off");

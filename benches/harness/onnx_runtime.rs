@@ -1,11 +1,8 @@
 //! ONNX Runtime in this process, one thread, through its C API.
 
-use std::path::Path;
-use std::sync::OnceLock;
+use std::{path::Path, sync::OnceLock};
 
-use ort::environment::Environment;
-use ort::session::Session;
-use ort::value::TensorRef;
+use ort::{environment::Environment, session::Session, value::TensorRef};
 
 /// A loaded model with one input of `f32`.
 pub(crate) struct OnnxRuntime {

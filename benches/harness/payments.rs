@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::server::embergrid;
-use super::{Load, Server, run};
+use super::{Load, Server, run, server::embergrid};
 
 /// The model, and the rows written through it.
 pub(crate) struct Payments {

@@ -1,9 +1,11 @@
 //! The strongest Redis client: asynchronous, one socket, pipelining across its callers, on one thread (which
 //! measured faster than two here, and than the crate `fred` either way).
 
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::{
+    cell::RefCell,
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 #[cfg(feature = "rivals")]
 use redis::aio::MultiplexedConnection;

@@ -1,8 +1,7 @@
 //! The Python that runs the rivals: `$RIVALS_PYTHON`, or `python3`, with `benches/rivals/requirements.txt`
 //! installed.
 
-use std::ffi::OsString;
-use std::process::Command;
+use std::{ffi::OsString, process::Command};
 
 /// The interpreter.
 pub(crate) fn interpreter() -> OsString {

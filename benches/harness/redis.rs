@@ -1,8 +1,10 @@
 //! Filling Redis, by its own protocol.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
-use std::ops::Range;
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    ops::Range,
+};
 
 use super::Server;
 

@@ -37,11 +37,10 @@ mod writers;
 
 use std::time::{Duration, Instant};
 
-use embergrid_client::{admin::DrainNode, report::status::ClusterStatus};
-
 use clock::now;
 use cluster::Cluster;
 use commits::Commits;
+use embergrid_client::{admin::DrainNode, report::status::ClusterStatus};
 use harness::{Arguments, Cell, Payments, Report};
 use placement::{Moves, is_even};
 use writers::{PAUSE, Writers};

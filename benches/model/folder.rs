@@ -3,13 +3,17 @@
 
 #![allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 
-use std::collections::BTreeMap;
-use std::hint::black_box;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    hint::black_box,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
-use embergrid_engine::golden::{Sample, sample_dirs};
-use embergrid_engine::{Data, Format, Limits, Model, Options, Tensor, TensorView};
+use embergrid_engine::{
+    Data, Format, Limits, Model, Options, Tensor, TensorView,
+    golden::{Sample, sample_dirs},
+};
 
 use super::harness::{Arguments, Cell, Report, Side, medians};
 

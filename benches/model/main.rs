@@ -15,9 +15,11 @@ mod harness;
 #[path = "../rivals/trained.rs"]
 mod trained;
 
-use std::hint::black_box;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::{
+    hint::black_box,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use embergrid_cli::payments::{Inputs, Simulator};
 use embergrid_engine::{Backend, Format, Model, Options, TensorView};

@@ -4,15 +4,16 @@ use std::{mem, sync::Arc};
 
 use bincode::config::standard;
 use bytes::Bytes;
-use embergrid_base::types::{
-    Epoch, Generation, Incarnation, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId, PlacementVersion,
-    RequestId, SessionId, Timestamp,
-};
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::{Catalog, Command, Configuration, Founding, Node, Replica};
 use embergrid_core::{
-    catalog::{Catalog, Command, Configuration, Founding, MapFile, Node, Replica},
     partition::{Limits, Op, Origin, PrefetchStep, PutMode, Request, Timing, View},
     store::PREFETCH_BATCH,
     worker::{Effect, Input, Setup, Worker},
+};
+use embergrid_types::{
+    Epoch, Generation, Incarnation, JoinId, Key, KeyRef, MapId, NodeId, Now, PartitionId, PlacementVersion,
+    RequestId, SessionId, Timestamp,
 };
 
 use crate::allocations;

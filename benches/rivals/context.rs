@@ -6,17 +6,18 @@
 //! one packed string, and adds their events. Payments that are in flight together miss each other, also those
 //! of one card, and a retry is not recognised.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 use redis::aio::MultiplexedConnection;
 
-use crate::cards::{Payment, Samples};
-use crate::harness::{Load, Server, cpu_seconds, pipelining};
-use crate::redis_windows::{Model, Window, add_event, events, inputs, place, read_window, row};
-use crate::run::{Run, System};
-use crate::traffic::{self, INPUTS};
-use crate::windows::{self, DAY_MS, Features, HOUR_MS, WEEK_MS};
+use crate::{
+    cards::{Payment, Samples},
+    harness::{Load, Server, cpu_seconds, pipelining},
+    redis_windows::{Model, Window, add_event, events, inputs, place, read_window, row},
+    run::{Run, System},
+    traffic::{self, INPUTS},
+    windows::{self, DAY_MS, Features, HOUR_MS, WEEK_MS},
+};
 
 /// A server and its application.
 pub(crate) struct Redis {

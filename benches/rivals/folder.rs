@@ -1,13 +1,10 @@
 //! The models of a folder in ONNX Runtime. It is given every advantage: no ZipMap, and inputs that are
 //! converted beforehand.
 
-use std::hint::black_box;
-use std::path::Path;
-use std::process::Command;
+use std::{hint::black_box, path::Path, process::Command};
 
 use embergrid_engine::{Data, Tensor};
-use ort::session::SessionInputValue;
-use ort::value::Tensor as Value;
+use ort::{session::SessionInputValue, value::Tensor as Value};
 use tempfile::TempDir;
 
 use super::{Batch, Call, cases};

@@ -5,9 +5,11 @@ use std::cell::RefCell;
 
 use redis::Pipeline;
 
-use crate::cards::{Payment, Samples};
-use crate::harness::onnx_runtime::OnnxRuntime;
-use crate::windows::{self, Event, Features};
+use crate::{
+    cards::{Payment, Samples},
+    harness::onnx_runtime::OnnxRuntime,
+    windows::{self, Event, Features},
+};
 
 /// The reply to [`read_window`]: packed events, oldest first.
 pub(crate) type Window = Vec<Vec<u8>>;

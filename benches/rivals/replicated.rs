@@ -8,8 +8,10 @@
 use redis::aio::MultiplexedConnection;
 use tokio::sync::{mpsc, oneshot};
 
-use super::harness::{Load, pipelining};
-use super::scorer::{Layout, Scorer};
+use super::{
+    harness::{Load, pipelining},
+    scorer::{Layout, Scorer},
+};
 
 /// Connections, each with its share of the callers: while one waits for the replica, the rows of another are
 /// scored.

@@ -3,16 +3,17 @@
 //! A call, of one payment or a batch, takes two round trips and one run of the model. A row is stored as one
 //! packed string, with its features and its score: the least that Redis can be asked to keep.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 use redis::aio::MultiplexedConnection;
 
-use crate::cards::{Payment, Samples};
-use crate::harness::{Load, Server, pipelining};
-use crate::redis_windows::{Model, Window, add_event, events, inputs, pack, read_window, row};
-use crate::windows::{self, Features, WEEK_MS};
-use crate::{System, Written};
+use crate::{
+    System, Written,
+    cards::{Payment, Samples},
+    harness::{Load, Server, pipelining},
+    redis_windows::{Model, Window, add_event, events, inputs, pack, read_window, row},
+    windows::{self, Features, WEEK_MS},
+};
 
 /// Who computes the windows.
 #[derive(Clone, Copy, PartialEq)]

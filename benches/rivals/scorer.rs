@@ -1,8 +1,6 @@
 //! What the rivals in Rust score with and write: ONNX Runtime in this process, and one HSET a row.
 
-use std::borrow::Cow;
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::{borrow::Cow, cell::RefCell, rc::Rc};
 
 use super::harness::{Payments, onnx_runtime::OnnxRuntime};
 

@@ -1,7 +1,6 @@
 //! Models of the kinds that score events, trained for the bench.
 
-use std::path::Path;
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use super::{Subject, harness};
 

@@ -3,8 +3,10 @@
 
 use std::f64::consts::TAU;
 
-use crate::harness::Payments;
-use crate::windows::{self, DAY_MS, Event, Features, WEEK_MS};
+use crate::{
+    harness::Payments,
+    windows::{self, DAY_MS, Event, Features, WEEK_MS},
+};
 
 /// Payments a day of the median card.
 const MEDIAN: f64 = 0.8;

@@ -1,17 +1,20 @@
 //! Our sides: a node in a process of its own, and the SDK.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
-use embergrid_base::types::Key;
 use embergrid_client::{Client, Map};
+use embergrid_types::Key;
 
-use crate::cards::{Payment, Samples};
-use crate::harness::pipelining::{drive, on_one_thread};
-use crate::harness::{Load, Server};
-use crate::map::{binding, pack, put, schema, score};
-use crate::{System, Written};
+use crate::{
+    System, Written,
+    cards::{Payment, Samples},
+    harness::{
+        Load, Server,
+        pipelining::{drive, on_one_thread},
+    },
+    map::{binding, pack, put, schema, score},
+};
 
 const MAP: &str = "payments";
 

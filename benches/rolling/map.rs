@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use embergrid_base::row::{Builder, Scalar, Schema};
-use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::{IntoKey, LoadInput, LoadMode, LoadOptions, LoadValue, Loader, Map, Put};
+use embergrid_types::{Key, Result, Timestamp};
 
-use crate::cards::{Payment, Samples};
-use crate::windows;
+use crate::{
+    cards::{Payment, Samples},
+    windows,
+};
 
 /// A binding file with these further lines under `[features]`. No write is acknowledged without its score.
 pub(crate) fn binding(map: &str, features: &str) -> String {

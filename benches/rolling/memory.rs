@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 
-use crate::cards::{self, Cards, Samples};
-use crate::grid::Grid;
-use crate::harness::{Cell, Report};
-use crate::windows::DEFINITIONS;
+use crate::{
+    cards::{self, Cards, Samples},
+    grid::Grid,
+    harness::{Cell, Report},
+    windows::DEFINITIONS,
+};
 
 const CARDS: u64 = 1_000;
 

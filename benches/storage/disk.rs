@@ -3,14 +3,19 @@
 //!
 //! The node has the default retention, unless the environment sets `EMBERGRID_STORAGE__RETAIN_BYTES`.
 
-use std::path::Path;
-use std::thread::{scope, sleep};
-use std::time::Duration;
+use std::{
+    path::Path,
+    thread::{scope, sleep},
+    time::Duration,
+};
 
-use crate::clock::now;
-use crate::harness::{Cell, Load, Report, Server, plain};
-use crate::rows::{ROW_BYTES, VALUE_BYTES};
-use crate::{CALLERS, LOGGED_BYTES, MB, Options, files};
+use crate::{
+    CALLERS, LOGGED_BYTES, MB, Options,
+    clock::now,
+    files,
+    harness::{Cell, Load, Report, Server, plain},
+    rows::{ROW_BYTES, VALUE_BYTES},
+};
 
 /// Writes a second: enough to log the default `storage.retain_bytes` several times in ten minutes.
 const RATE: u64 = 50_000;

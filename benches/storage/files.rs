@@ -1,8 +1,10 @@
 //! The files of a data folder.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use crate::harness::run;
 

@@ -4,17 +4,21 @@
 //! copies the node has missed every write. With two it has missed two thirds, and the others may have
 //! replaced its replicas.
 
-use std::thread::{scope, sleep};
-use std::time::Duration;
+use std::{
+    thread::{scope, sleep},
+    time::Duration,
+};
 
 use embergrid_client::Client;
 
-use crate::clock::now;
-use crate::cluster::Cluster;
-use crate::harness::{Cell, Load, Report, Server, plain};
-use crate::placement::is_even;
-use crate::rows::{self, ROW_BYTES, VALUE_BYTES};
-use crate::{CALLERS, LOGGED_BYTES, MB, Options};
+use crate::{
+    CALLERS, LOGGED_BYTES, MB, Options,
+    clock::now,
+    cluster::Cluster,
+    harness::{Cell, Load, Report, Server, plain},
+    placement::is_even,
+    rows::{self, ROW_BYTES, VALUE_BYTES},
+};
 
 const PRELOADED: u64 = 2_000_000;
 /// Writes a second.

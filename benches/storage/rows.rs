@@ -1,8 +1,8 @@
 //! A preloaded map with incompressible values that can be recomputed from their keys.
 
 use bytes::Bytes;
-use embergrid_base::types::Result;
 use embergrid_client::Client;
+use embergrid_types::Result;
 
 pub(crate) const VALUE_BYTES: usize = 100;
 /// A key and its value.

@@ -5,11 +5,14 @@ use std::path::Path;
 
 use embergrid_client::Client;
 
-use crate::clock::now;
-use crate::cluster::wait_until;
-use crate::harness::pipelining::on_one_thread;
-use crate::harness::{Cell, Report, Server};
-use crate::{MB, Options, files, rows, spread};
+use crate::{
+    MB, Options,
+    clock::now,
+    cluster::wait_until,
+    files,
+    harness::{Cell, Report, Server, pipelining::on_one_thread},
+    rows, spread,
+};
 
 const SIZES: [u64; 2] = [1_000_000, 10_000_000];
 /// The most starts for each size and state of the page cache.

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
-use crate::harness::{Cell, Load, Payments, Report, Server, Side, alternate, figures, plain};
-use crate::rows::VALUE_BYTES;
-use crate::spread::{self, median};
-use crate::{CALLERS, Options};
+use crate::{
+    CALLERS, Options,
+    harness::{Cell, Load, Payments, Report, Server, Side, alternate, figures, plain},
+    rows::VALUE_BYTES,
+    spread::{self, median},
+};
 
 /// Each `storage.durability`, and the `appendfsync` that it is compared with.
 const MODES: [(&str, &str); 3] = [("off", "no"), ("async", "everysec"), ("sync", "always")];

@@ -1,10 +1,9 @@
 //! Loads and updates from a frame: packs its rows for a [`Loader`], and turns the results into columns.
 
 use embergrid_base::{load::BATCH_ROWS, row::with_affinity};
-use embergrid_client::resource::Json;
 use embergrid_client::{
     Client, Key, LoadInput, LoadMode, LoadOptions, LoadValue, Loaded, Loader, Map, Patcher, Put, Result, Row,
-    RowOutcome, RowRef, Scalar, Schema, TimeUnit,
+    RowOutcome, RowRef, Scalar, Schema, TimeUnit, resource::Json,
 };
 use pyo3::prelude::*;
 

@@ -3,9 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
-use embergrid_base::{row::Column, types::SchemaId};
-use embergrid_client::resource::Json;
-use embergrid_client::{Deployment, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values};
+use embergrid_base::row::Column;
+use embergrid_client::{
+    Deployment, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values, resource::Json,
+};
+use embergrid_types::SchemaId;
 use pyo3::prelude::*;
 
 use crate::{

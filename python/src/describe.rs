@@ -3,13 +3,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use embergrid_base::types::label_words;
-use embergrid_client::resource::{
-    Resource,
-    binding::{BindingSpec, BindingStatus},
-    model::{ModelSpec, ModelStatus, OutputStatus},
+use embergrid_client::{
+    Description, Error, Key, KeyKind, Kind, Result, Schema,
+    resource::{
+        Resource,
+        binding::{BindingSpec, BindingStatus},
+        model::{ModelSpec, ModelStatus, OutputStatus},
+    },
 };
-use embergrid_client::{Description, Error, Key, KeyKind, Kind, Result, Schema};
+use embergrid_types::label_words;
 use pyo3::prelude::*;
 
 #[derive(IntoPyObject)]

@@ -5,12 +5,12 @@ use pyo3::prelude::*;
 /// One spelling for all labels that name the same class: `True`, `1.0` and `1`.
 #[pyfunction]
 pub(crate) fn canonical_label(label: String) -> String {
-    embergrid_base::types::canonical_label(&label).to_owned()
+    embergrid_types::canonical_label(&label).to_owned()
 }
 
 /// The index of the positive one of two classes, for a score of this name; none if neither their labels nor
 /// the name tell it.
 #[pyfunction]
 pub(crate) fn positive_class(labels: Vec<String>, score: String) -> Option<usize> {
-    embergrid_base::types::positive_class(&labels, Some(&score))
+    embergrid_types::positive_class(&labels, Some(&score))
 }

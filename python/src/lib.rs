@@ -23,8 +23,7 @@ mod subscription;
 mod token;
 mod value;
 
-use embergrid_client::Error;
-use embergrid_client::resource::Json;
+use embergrid_client::{Error, resource::Json};
 use pyo3::prelude::*;
 
 #[pymodule]

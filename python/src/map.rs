@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::row::Builder;
-use embergrid_client::resource::Json;
 use embergrid_client::{
     Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, Row, RowRef, RowVersion,
-    Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions,
+    Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions, resource::Json,
 };
 use pyo3::{
     IntoPyObjectExt,

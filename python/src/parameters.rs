@@ -1,10 +1,8 @@
 //! SQL with parameters from Python. `embergrid/_parameters.py` is the other side.
 
-use embergrid_base::{
-    row::{MAX_PARAMETER_VALUES, Parameter, Parameters},
-    types::shown_name,
-};
+use embergrid_base::row::{MAX_PARAMETER_VALUES, Parameter, Parameters};
 use embergrid_client::{Scalar, Timestamp, resource::Json};
+use embergrid_types::shown_name;
 use pyo3::{exceptions::PyValueError, prelude::*, types::PyDict};
 
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::shown_name;
 use embergrid_client::{Column, Result, Scalar, SqlBatch};
+use embergrid_types::shown_name;
 use pyo3::{
     prelude::*,
     types::{PyDict, PyList, PyString},

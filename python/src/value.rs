@@ -1,7 +1,8 @@
 //! Single values, keys and rows between Python and the SDK.
 
-use embergrid_base::{row::VectorRef, types::KeyRef};
+use embergrid_base::row::VectorRef;
 use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp};
+use embergrid_types::KeyRef;
 use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},

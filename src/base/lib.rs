@@ -5,6 +5,3 @@ pub mod mutant;
 pub mod row;
 pub mod session;
 pub mod topology;
-
-#[doc(inline)]
-pub use embergrid_types as types;

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::{Error, Result};
 
 /// A backend of the scoring engine. Every build can name all of them, including those that it cannot run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Configuration, Member, Step};
 use embergrid_base::{
     mutant::Mutant,
     topology::{Holders, Move, rebalance},
-    types::{Error, NodeId, PartitionId, Result},
 };
+use embergrid_types::{Error, NodeId, PartitionId, Result};
+
+use super::{Catalog, Configuration, Member, Step};
 
 impl Catalog {
     /// The next steps towards an even spread of replicas and primaries over the nodes that are not draining.

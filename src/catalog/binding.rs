@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
+use embergrid_api::resource::binding::{BindingFile, BindingSpec, ModelReference, Target};
+use embergrid_types::{BindingId, MapId, Result};
 use serde::{Deserialize, Serialize};
 
-use super::{BindingFile, BindingSpec, Candidate, ModelReference, ModelVersion, Quantity, Target};
-use embergrid_base::types::{BindingId, MapId, Result};
+use super::{Candidate, ModelVersion, Quantity};
 
 /// The most former definitions that a binding remembers.
 const MAX_FORMER: usize = 32;

@@ -1,9 +1,9 @@
 //! Blobs: the files that the catalog names by digest. They are too large for its log.
 
+use embergrid_types::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, ModelVersion};
-use embergrid_base::types::Digest;
 
 /// A model file, reference data, or the module of a processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_types::{NodeId, PartitionId};
+
 use super::{Catalog, Configuration, Health, Member, supervisor::NetworkLink, voters};
-use embergrid_base::types::{NodeId, PartitionId};
 
 /// A node's observations that are not in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -217,9 +218,10 @@ impl Observations {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Incarnation;
+
     use super::*;
     use crate::{Command, Founding, Node};
-    use embergrid_base::types::Incarnation;
 
     fn node(id: u64) -> Node {
         Node {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::{admin::Keep, report::job::JobState, resource::Outcome};
+use embergrid_types::{
+    CatalogVersion, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm,
+    Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Blob, ChangeSet, CompleteBackup, ConfigurationChange, ConnectorCommand, Format, Founding,
-    Inventory, JobChange, JobState, Keep, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand,
-    ShareCounts, UserClaims, UserId, VersionReference,
-};
-use embergrid_api::resource::Outcome;
-use embergrid_base::types::{
-    CatalogVersion, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SessionId, SupervisorTerm,
-    Timestamp,
+    Inventory, JobChange, ModelVersion, NewJob, Node, Restart, RestoreStep, RolloutCommand, ShareCounts,
+    UserClaims, UserId, VersionReference,
 };
 
 /// A change of the cluster's metadata.

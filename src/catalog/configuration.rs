@@ -1,12 +1,10 @@
 //! The configuration of a partition: its replicas and their roles.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm};
 use serde::{Deserialize, Serialize};
 
 use super::{FormerHolder, GenerationStart, Offer};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm},
-};
 
 /// The replicas of a partition and their roles. Only the control group changes it (rule 1).
 ///

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{CatalogVersion, Generation, PartitionId, Position};
+use embergrid_types::{CatalogVersion, Generation, PartitionId, Position};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Command, Member};

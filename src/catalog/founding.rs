@@ -1,9 +1,9 @@
 //! Founding (bootstrapping) a cluster.
 
+use embergrid_types::{Digest, Error, NodeId, Result, check_name};
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterKey, MAX_BACKUPS, MAX_NODES, MAX_PARTITIONS, Node, check_name};
-use embergrid_base::types::{Digest, Error, NodeId, Result};
+use super::{ClusterKey, MAX_BACKUPS, MAX_NODES, MAX_PARTITIONS, Node};
 
 /// The default number of backups of a partition.
 pub const DEFAULT_BACKUP_COUNT: u8 = 1;

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Configuration, Member};
 use embergrid_base::{
     mutant::Mutant,
     topology::{Loads, Zones},
-    types::NodeId,
 };
+use embergrid_types::NodeId;
+
+use super::{Catalog, Configuration, Member};
 
 /// The health of a partition, as far as the control group knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::JoinId;
+
 use super::{Catalog, Configuration, Replica};
-use embergrid_base::types::JoinId;
 
 /// Panics if the catalog breaks an invariant.
 pub(super) fn check(catalog: &Catalog) {

@@ -2,17 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::report::job::JobState;
+use embergrid_api::report::{comparison::ChangedRow, erasure::ErasureCounts};
+use embergrid_base::row::rolling_file::Finite;
+use embergrid_definitions::{erasure::Subjects, rolling::Horizons};
+use embergrid_types::{
+    BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Findings, Invocation, UserId};
-use embergrid_api::report::comparison::ChangedRow;
-use embergrid_api::report::erasure::ErasureCounts;
-pub use embergrid_api::report::job::JobState;
-use embergrid_base::row::rolling_file::Finite;
-use embergrid_base::types::{
-    BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
-};
-use embergrid_definitions::{erasure::Subjects, rolling::Horizons};
 
 /// A request to start a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

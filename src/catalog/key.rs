@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
-use embergrid_base::types::{Error, Result};
 
 /// A random key that all nodes of a cluster share, generated when the cluster is founded. Nodes use it to
 /// sign the tokens that they give to clients. It is never sent to a client.

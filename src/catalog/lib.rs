@@ -69,13 +69,10 @@ pub use connector::{
     Pattern, RunState, Seek, Sink, SinkStart, Source, Split, SplitChange, TaskId,
 };
 pub use durability::{Durability, FoundReplica, Integrity, Inventory};
-pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
-pub use job::{
-    Erasure, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, RowUpdate, UpdateMode,
-};
+pub use job::{Erasure, Job, JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, RowUpdate, UpdateMode};
 pub use key::{ClusterKey, SealKey};
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile};
 pub use map::{Map, MapKind};
@@ -90,7 +87,7 @@ pub use provider::{Provider, UserClaims};
 pub use purge::Purge;
 pub use quantity::{Location, Quantity};
 pub use rebuild_scope::RebuildScope;
-pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
+pub use recovery::{Divergence, FormerHolder, GenerationStart, Offer};
 pub use resource::{
     ChangeSet, Definition, KindInfo, MAX_APPLIED_RESOURCES, Need, ResourceKind, kind_named, kinds,
     resource_events,
@@ -107,12 +104,6 @@ pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User, UserId};
 pub use verification::{FeatureFindings, Findings};
-
-pub use embergrid_api::resource::{
-    binding::{BindingFile, BindingSpec, Mode, ModelReference, Nan, OnDeadline, Target},
-    grant::Grant,
-};
-pub use embergrid_base::row::schema_file::{MapFile, WhenFull};
 
 /// The most maps of a cluster.
 pub const MAX_MAPS: usize = 4096;

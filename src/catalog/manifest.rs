@@ -1,13 +1,12 @@
 //! Model manifests: the description beside a model file.
 
+use embergrid_api::resource::model::Training;
+use embergrid_types::{Document, Error, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Activation, BackendKind, ElementKind, ImageFile, ModelKind, NullPolicy, Pooling, Rewrite, TextFile,
-    check_name,
 };
-use embergrid_api::resource::model::Training;
-use embergrid_base::types::{Document, Error, Result};
 
 /// The present format of manifests.
 const FORMAT: u32 = 1;

@@ -2,22 +2,19 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
-use super::WhenFull;
-use embergrid_base::{
-    row::{
-        Expiry, Kind, Schema,
-        enrichment::{Enrichment, Lookup, Windows},
-        latest::Latest,
-        rolling_file::{Feature, Rolling},
-    },
-    types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp},
+use embergrid_base::row::{
+    Expiry, Kind, Schema,
+    enrichment::{Enrichment, Lookup, Windows},
+    latest::Latest,
+    rolling_file::{Feature, Rolling},
+    schema_file::WhenFull,
 };
 use embergrid_definitions::{
     enrich::MapShape,
     expr::{Scope, Update},
 };
+use embergrid_types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp};
+use serde::{Deserialize, Serialize};
 
 /// A map of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

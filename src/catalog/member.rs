@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectorSupport, Durability, Format};
-use embergrid_base::types::{Incarnation, NodeId};
 
 /// A node, as it registers at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,14 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::model::Training;
+use embergrid_base::row::Kind;
+use embergrid_types::{Categories, CategoryValues, Digest, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{BackendKind, Blob, OutputSignature, Rewrite};
-use embergrid_api::resource::model::Training;
-use embergrid_base::{
-    row::Kind,
-    types::{Categories, CategoryValues, Digest, Timestamp},
-};
 
 /// A model: its versions, and aliases that can be moved between them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_types::{Categories, CategoryValues};
+
 use super::{BackendKind, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature};
-use embergrid_base::types::{Categories, CategoryValues};
 
 /// The most names in one sentence.
 const SHOWN: usize = 8;

@@ -3,9 +3,10 @@
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or
 //! binding. The server passes each error through [`Catalog::disclose`], which knows the user.
 
-use super::{Action, Binding, Catalog, User, change::listing, kind_named};
 use embergrid_api::resource::{Spec, model::ModelSpec};
-use embergrid_base::types::{Class, Error, ErrorDetail, nearest, shown_name};
+use embergrid_types::{Class, Error, ErrorDetail, nearest, shown_name};
+
+use super::{Action, Binding, Catalog, User, change::listing, kind_named};
 
 /// The error for an unknown `what` of this name.
 pub(super) fn unknown(what: &str, name: &str) -> Error {

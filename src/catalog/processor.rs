@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use embergrid_types::{Error, Result, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{Blob, Catalog, UserId, change::listing, name::unknown};
-use embergrid_base::types::{Error, Result, shown_name};
 
 /// All processors of a cluster, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,11 +9,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, User};
-use embergrid_api::resource::provider::ProviderSpec;
-use embergrid_base::types::Timestamp;
 
 /// A provider as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

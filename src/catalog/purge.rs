@@ -5,11 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::{
-    row::Schema,
-    types::{CatalogVersion, MapId},
-};
+use embergrid_base::row::Schema;
 use embergrid_definitions::expr::mask_literals;
+use embergrid_types::{CatalogVersion, MapId};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Job, JobStage, JobTask, RowUpdate};

@@ -5,12 +5,10 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result, canonical_label, class_number, is_same_class, named_class, nearest};
 use serde::{Deserialize, Serialize};
 
 use super::{ElementKind, ModelVersion, OutputRole, OutputSignature, change::listing};
-use embergrid_base::types::{
-    Error, Result, canonical_label, class_number, is_same_class, named_class, nearest,
-};
 
 /// One value that a model gives for a row, such as the probability of the class `fraud`, or an embedding. It
 /// is displayed as a binding file names it.

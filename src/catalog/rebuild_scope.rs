@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{Key, MapId};
+use embergrid_types::{Key, MapId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

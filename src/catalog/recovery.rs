@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub use embergrid_api::admin::Keep;
-use embergrid_base::types::{Epoch, NodeId, Position, Seq};
+use embergrid_types::{Epoch, NodeId, Position, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Configuration};

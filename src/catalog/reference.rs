@@ -1,8 +1,9 @@
 //! Tests the reference of files: every example parses, and together they show every valid key.
 
-use super::{BindingFile, Manifest};
-use embergrid_api::resource::map::MapSpec;
-use embergrid_base::types::Result;
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_types::Result;
+
+use super::Manifest;
 
 const PAGE: &str = include_str!("../docs/reference/files.md");
 

@@ -1,13 +1,11 @@
 //! Planned restarts (protocol rule 48): the cluster waits for a node instead of copying its replicas
 //! elsewhere.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Configuration};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Incarnation, NodeId},
-};
 
 /// A planned restart. There is at most one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

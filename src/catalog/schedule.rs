@@ -3,11 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::{backup::BackupSpec, cadence::Cadence};
+use embergrid_types::{ConnectorsVersion, Digest, NodeId, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, name::unknown};
-use embergrid_api::resource::{backup::BackupSpec, cadence::Cadence};
-use embergrid_base::types::{ConnectorsVersion, Digest, NodeId, Result, Timestamp};
 
 /// A schedule as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

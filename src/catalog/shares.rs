@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeMap, iter::Sum, sync::Arc};
 
+use embergrid_api::report::drift::VariableKind;
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
-use embergrid_api::report::drift::VariableKind;
 
 /// A share of rows, as a fraction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! The startup check, which holds a rollout until the next node can be stopped.
 
+use embergrid_types::NodeId;
+
 use super::{Catalog, ClusterHealth, Configuration, Member, NodeState};
-use embergrid_base::types::NodeId;
 
 /// The reason why a started node blocks a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,17 +5,18 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::binding::{ModelReference, Target};
+use embergrid_types::{
+    CatalogVersion, ConnectorId, ConnectorsVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId,
+    PlacementVersion, Result, SessionId, SupervisorTerm,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
-    ModelVersion, Provider, Purge, Response, Restart, Restoring, Target, User, UserId,
+    Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelVersion,
+    Provider, Purge, Response, Restart, Restoring, User, UserId,
     name::{missing, unknown},
     resource::{ResourceVersions, Stored},
-};
-use embergrid_base::types::{
-    CatalogVersion, ConnectorId, ConnectorsVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId,
-    PlacementVersion, Result, SessionId, SupervisorTerm,
 };
 
 /// The cluster's metadata. It is cheap to clone, because its parts are shared.

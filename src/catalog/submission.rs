@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, fmt};
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{
@@ -150,10 +150,11 @@ impl<'de> Visitor<'de> for ByShape {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::{Class, NodeId};
+    use embergrid_base::row::schema_file::MapFile;
+    use embergrid_types::{Class, NodeId};
 
     use super::*;
-    use crate::{Founding, MapFile, Node};
+    use crate::{Founding, Node};
 
     /// A catalog, and the log's last index.
     #[derive(Default)]

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_types::{Class, Digest, Error, Result, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
-
-use super::Grant;
-use embergrid_base::types::{Class, Digest, Error, Result, Timestamp, shown_name};
 
 /// The id of a user. It is never reused, so a later user of the same name inherits nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use embergrid_api::{
     report::verification::{Check, Difference},
     resource::cadence::Cadence,
 };
-use embergrid_base::types::{MapId, Timestamp};
+use embergrid_types::{MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Job, JobTask, Map, NewJob};

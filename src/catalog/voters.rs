@@ -15,8 +15,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_base::topology::Zones;
+use embergrid_types::NodeId;
+
 use super::{Catalog, Member};
-use embergrid_base::{topology::Zones, types::NodeId};
 
 /// The maximum number of voters.
 const MAX_VOTERS: usize = 5;

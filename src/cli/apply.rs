@@ -8,13 +8,13 @@ use std::{
 };
 
 use clap::Args;
-
-use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
 use embergrid_api::{
     admin,
     resource::{Applied, Outcome, Source},
 };
-use embergrid_base::types::{self, Error, MAX_DOCUMENT_BYTES};
+use embergrid_types::{Error, MAX_DOCUMENT_BYTES};
+
+use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
 
 /// Create or update maps, users and other resources from files, atomically.
 ///
@@ -79,7 +79,7 @@ impl Apply {
 
 /// The TOML and JSON files in a directory, sorted; else the path itself. Subdirectories are skipped with a
 /// note.
-fn files_at(path: &Path, output: Output) -> types::Result<Vec<PathBuf>> {
+fn files_at(path: &Path, output: Output) -> embergrid_types::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }

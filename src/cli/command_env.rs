@@ -6,10 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_client::{Client, Map, Tls, TokenSource};
+use embergrid_types::Error;
+
 use super::{failure::Result, output::Output, rows::unreadable, token, trust};
 use crate::config::is_loopback;
-use embergrid_base::types::{self, Error};
-use embergrid_client::{Client, Map, Tls, TokenSource};
 
 /// The environment passed to every command.
 #[derive(Clone, Debug)]
@@ -46,12 +47,12 @@ impl CommandEnv {
         Ok(embergrid_client::Options { token, tls, ..options })
     }
 
-    fn tls(&self) -> types::Result<Option<Tls>> {
+    fn tls(&self) -> embergrid_types::Result<Option<Tls>> {
         trust::read(self.ca.as_deref(), |name| std::env::var_os(name))
     }
 
     /// Whether the server's identity is assured, either by TLS or because it runs on this machine.
-    pub(super) fn is_verified(&self) -> types::Result<bool> {
+    pub(super) fn is_verified(&self) -> embergrid_types::Result<bool> {
         Ok(self.tls()?.is_some() || self.addresses.iter().all(|address| is_loopback(address)))
     }
 
@@ -94,6 +95,6 @@ fn run<T>(mut builder: tokio::runtime::Builder, command: impl Future<Output = Re
 }
 
 /// Reads a text file that the user named.
-pub(super) fn read_text(path: &Path) -> types::Result<String> {
+pub(super) fn read_text(path: &Path) -> embergrid_types::Result<String> {
     fs::read_to_string(path).map_err(|error| unreadable(path, &error))
 }

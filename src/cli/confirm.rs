@@ -2,11 +2,12 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use embergrid_types::Error;
+
 use super::{
     failure::{Failure, Result},
     output::Output,
 };
-use embergrid_base::types::Error;
 
 /// Succeeds if the user confirms, with `--yes` or at the prompt. Without a terminal, a missing `--yes` is a
 /// usage error.

@@ -1,10 +1,10 @@
 //! `embergrid delete`
 
 use clap::Args;
+use embergrid_catalog::kind_named;
 use serde_json::{Value, json};
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_core::catalog::kind_named;
 
 /// Delete a resource with the data that it owns, such as the rows of a map. Asks first.
 ///

@@ -1,6 +1,8 @@
 //! `embergrid execute`
 
 use clap::Args;
+use embergrid_client::Row;
+use embergrid_types::Error;
 
 use super::{
     command_env::CommandEnv,
@@ -9,8 +11,6 @@ use super::{
     params::Params,
     row_text,
 };
-use embergrid_base::types::Error;
-use embergrid_client::Row;
 
 /// Update rows on their nodes with SQL assignments, each atomically.
 ///

@@ -4,13 +4,13 @@
 //! Either the columns hold numbers, as from `predict_proba`, or one column holds classes, as from `predict`.
 //! The two cases can be told apart only after the last row, so both comparisons run.
 
+use embergrid_catalog::{ElementKind, OutputSignature};
+use embergrid_engine::golden::Tolerance;
+use embergrid_types::{Error, Result};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::{figures::count, table::Table};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{ElementKind, OutputSignature};
-use embergrid_engine::golden::Tolerance;
 
 /// Allows for rounding to 32-bit floats and to the decimals in a file.
 pub(super) const TOLERANCE: Tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
@@ -226,8 +226,9 @@ fn excess(score: &str, expected: &str, tolerance: Tolerance) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::OutputRole;
+
     use super::*;
-    use embergrid_core::catalog::OutputRole;
 
     /// Compares one row of a three-class model, and returns the differences.
     fn differences(columns: &str, expected: &str) -> Result<Vec<f64>> {

@@ -1,10 +1,10 @@
 //! Explanations as text: one table for each row, with the largest contributions first.
 
+use embergrid_api::report::explanation::{Explanation, RowExplanation, ScoredBy};
+use embergrid_types::shown_name;
 use serde_json::Value;
 
 use crate::{failure::Result, output::Output, table::Table};
-use embergrid_api::report::explanation::{Explanation, RowExplanation, ScoredBy};
-use embergrid_base::types::shown_name;
 
 pub(super) fn print(output: Output, explanation: &Explanation) -> Result {
     let rows: Vec<String> = explanation.rows.iter().map(|row| text(explanation, row)).collect();

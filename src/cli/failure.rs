@@ -2,8 +2,9 @@
 
 use std::{io, process::ExitCode};
 
+use embergrid_types::{Class, Error};
+
 use super::output::Output;
-use embergrid_base::types::{Class, Error};
 
 /// The result of a command.
 pub(super) type Result<T = ()> = std::result::Result<T, Failure>;

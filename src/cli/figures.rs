@@ -1,8 +1,7 @@
 //! Human-readable numbers, with thousands separators and units. `--json` prints plain numbers.
 
+pub(super) use embergrid_types::{count, counted};
 use indicatif::{BinaryBytes, HumanFloatCount};
-
-pub(super) use embergrid_base::types::{count, counted};
 
 /// Bytes in binary units: `1.50 GiB`.
 pub(super) fn bytes(bytes: u64) -> String {

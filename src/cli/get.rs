@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use embergrid_api::resource::toml_file;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_api::resource::toml_file;
 
 /// Print resources as a file that `embergrid apply` accepts, each with its status in comments.
 ///

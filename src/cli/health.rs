@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use clap::{Args, ValueEnum};
+use embergrid_types::Error;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -11,7 +12,6 @@ use tokio::{
 };
 
 use super::{command_env::CommandEnv, failure::Result};
-use embergrid_base::types::{self, Error};
 
 /// The timeout is short, because an orchestrator probes often.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -78,7 +78,7 @@ impl Question {
 
     /// Converts a negative response into an error. "Not safe to stop" comes from a healthy node, so it gets a
     /// different exit code.
-    fn judge(self, answer: &Value) -> types::Result<()> {
+    fn judge(self, answer: &Value) -> embergrid_types::Result<()> {
         if answer[self.name().replace(' ', "_")] == json!(true) {
             return Ok(());
         }
@@ -110,8 +110,9 @@ fn read(words: &str) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Class;
+
     use super::*;
-    use embergrid_base::types::Class;
 
     #[test]
     fn a_node_says_yes_or_why_not() {

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use embergrid_types::{Error, Result};
 use tokio::sync::watch;
-
-use embergrid_base::types::{Error, Result};
 
 /// Notifies a command that the user wants to stop it.
 #[derive(Clone, Debug)]

@@ -1,10 +1,10 @@
 //! `embergrid invoke`
 
 use clap::Args;
-
-use super::{command_env::CommandEnv, failure::Result, keys, row_text};
 use embergrid_client::{Invocation, Invoked};
 use embergrid_service::row_json::{self, keyed};
+
+use super::{command_env::CommandEnv, failure::Result, keys, row_text};
 
 /// Run a deployed WebAssembly processor on keys, each atomically on its node, and print what it returns.
 ///

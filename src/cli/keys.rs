@@ -1,23 +1,24 @@
 //! Commands that do the same to one key or to several.
 
+use embergrid_client::Map;
+use embergrid_types::{Error, Key};
+
 use super::{
     failure::{Failure, Result},
     output::Output,
 };
-use embergrid_base::types::{self, Error, Key};
-use embergrid_client::Map;
 
 /// Parses the keys of a map, which share an affinity or have none.
 pub(super) fn parse(map: &Map, texts: &[String], affinity: Option<&str>) -> Result<Vec<Key>> {
     let kind = map.description().key_kind;
-    Ok(texts.iter().map(|text| Key::parse(text, kind, affinity)).collect::<types::Result<_>>()?)
+    Ok(texts.iter().map(|text| Key::parse(text, kind, affinity)).collect::<embergrid_types::Result<_>>()?)
 }
 
 /// Prints the result or the error of each key. Fails if any key has failed.
 pub(super) fn report<T>(
     output: Output,
     keys: &[Key],
-    results: Vec<types::Result<T>>,
+    results: Vec<embergrid_types::Result<T>>,
     print: impl Fn(&Key, T) -> Result,
 ) -> Result {
     let mut failed = Vec::new();

@@ -62,7 +62,6 @@ mod user;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-
 use command_env::CommandEnv;
 use failure::Result;
 use output::Output;

@@ -2,13 +2,13 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use embergrid_types::{Error, Result, escape, is_deceptive};
 use tracing_subscriber::{
     EnvFilter,
     filter::{LevelFilter, ParseError},
 };
 
 use crate::config::{LogFormat, TelemetrySection};
-use embergrid_base::types::{Error, Result, escape, is_deceptive};
 
 /// A writer to stderr that escapes characters that reorder text. `tracing_subscriber` already escapes control
 /// characters in fields, and its own ones must pass to colour the lines.

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use embergrid_catalog::Durability;
+use embergrid_node::runtime::{self, ReplicaCounts};
+use embergrid_server::Server;
 use serde_json::json;
 
 use super::{
@@ -14,8 +17,6 @@ use super::{
     running::Running,
 };
 use crate::config::{Flags, Settings, unread_variables};
-use embergrid_node::runtime::{self, ReplicaCounts};
-use embergrid_server::Server;
 
 /// File descriptors reserved for peers, threads, models and closing connections. The rest, and at least a
 /// quarter, are for clients.
@@ -72,7 +73,7 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
     };
     let cluster = running.grid().cluster();
     let kept = match &data_dir {
-        Some(directory) if durability == runtime::Durability::Off => {
+        Some(directory) if durability == Durability::Off => {
             format!("rows are in memory only, definitions and models are kept in {}", directory.display())
         }
         Some(directory) => {

@@ -6,11 +6,10 @@ use std::{
     time::Duration,
 };
 
+use embergrid_types::{Error, visible};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
-
-use embergrid_base::types::{Error, visible};
 
 /// The output mode of this invocation.
 #[derive(Clone, Copy, Debug)]

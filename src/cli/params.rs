@@ -1,14 +1,12 @@
 //! The option `--param`, which gives the placeholders in a command's SQL their values.
 
 use clap::Args;
+use embergrid_base::row::{Parameter, Parameters};
+use embergrid_client::Sql;
+use embergrid_types::{Error, shown_name};
 use serde::de::IgnoredAny;
 
 use super::failure::{Failure, Result};
-use embergrid_base::{
-    row::{Parameter, Parameters},
-    types::{Error, shown_name},
-};
-use embergrid_client::Sql;
 
 /// The parameters of a command that takes SQL.
 #[derive(Debug, Args)]
@@ -41,7 +39,7 @@ impl Params {
     }
 }
 
-fn parse(param: &str) -> embergrid_base::types::Result<(&str, Parameter)> {
+fn parse(param: &str) -> embergrid_types::Result<(&str, Parameter)> {
     let Some((name, value)) = param.split_once('=') else {
         return Err(Error::invalid(format!("`--param {}` has no value", shown_name(param)))
             .hint("write `--param NAME=VALUE`"));

@@ -1,12 +1,12 @@
 //! `embergrid query`: the queries that are running.
 
 use clap::{Args, Subcommand};
-
-use super::{command_env::CommandEnv, failure::Result, figures::duration, table::Table};
 use embergrid_api::{
     admin::{CancelQuery, ListQueries},
     report::query::RunningQuery,
 };
+
+use super::{command_env::CommandEnv, failure::Result, figures::duration, table::Table};
 
 /// List and cancel running queries. `embergrid sql` runs one.
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! `embergrid restore`
 
 use clap::Args;
+use embergrid_client::{RestoreScope, Restored};
 use serde_json::json;
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     failure::Result,
     figures::count,
 };
-use embergrid_client::{RestoreScope, Restored};
 
 /// Restore a backup into a new cluster of any size, or one of its maps into a running cluster.
 ///

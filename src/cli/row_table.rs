@@ -10,12 +10,10 @@ use std::{
 };
 
 use console::{Alignment, measure_text_width, pad_str, truncate_str};
+use embergrid_base::row::Scalar;
+use embergrid_types::{escape, is_deceptive};
 
 use super::row_text::json;
-use embergrid_base::{
-    row::Scalar,
-    types::{escape, is_deceptive},
-};
 
 const SAMPLE_ROWS: usize = 100;
 /// The width at which a value is truncated, in terminal columns.

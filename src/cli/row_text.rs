@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
-
-use super::{failure::Result, output::Output};
-use embergrid_base::types::Key;
 use embergrid_client::{Lineage, Put, Row, Scalar, Score, Unscored};
 use embergrid_core::store;
 use embergrid_service::row_json::{Contents, Stored, keyed};
+use embergrid_types::Key;
+use serde::Serialize;
+
+use super::{failure::Result, output::Output};
 
 /// Prints a row with its version and lineage: one column per line, or one object with `--json`.
 pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {

@@ -3,11 +3,10 @@
 use std::{fmt::Write as _, fs, path::Path};
 
 use clap::{Args, ValueEnum};
-
 pub(super) use embergrid_service::row_files::*;
+use embergrid_types::{Result, TimeUnit};
 
 use crate::shell::quoted;
-use embergrid_base::types::{Result, TimeUnit};
 
 /// The values of `--format`.
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -1,13 +1,13 @@
 //! A running node together with its client server.
 
-use tokio::{sync::oneshot, task::JoinHandle};
-
-use crate::config::Exposure;
-use embergrid_base::types::{Error, Result};
 use embergrid_connectors::Connectors;
 use embergrid_node::runtime::{self, Grid, Node};
 use embergrid_server::Server;
 use embergrid_service::Limits;
+use embergrid_types::{Error, Result};
+use tokio::{sync::oneshot, task::JoinHandle};
+
+use crate::config::Exposure;
 
 /// A node that is serving clients.
 pub(super) struct Running {

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use embergrid_client::{Event, EventKind, Subscription};
+use embergrid_service::row_json::{Change, Keyed, Old, Stored, keyed};
+use embergrid_types::{Class, Error, Key};
 use serde::Serialize;
 use serde_json::json;
 use tokio::{sync::oneshot, time::sleep};
@@ -14,9 +17,6 @@ use super::{
     params::Params,
     row_text,
 };
-use embergrid_base::types::{Class, Error, Key};
-use embergrid_client::{Event, EventKind, Subscription};
-use embergrid_service::row_json::{Change, Keyed, Old, Stored, keyed};
 
 /// The time allowed for printing the last event at shutdown. Without a limit, a write to an unread pipe would
 /// block forever.

@@ -3,7 +3,7 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use embergrid_base::types::{AccessToken, Error, Result};
+use embergrid_types::{AccessToken, Error, Result};
 
 const TOKEN: &str = "EMBERGRID_TOKEN";
 const FILE: &str = "EMBERGRID_TOKEN_FILE";

@@ -2,9 +2,10 @@
 
 use std::{ffi::OsString, fs, path::Path};
 
-use super::rows::unreadable;
-use embergrid_base::types::{Error, Result, check_local_path};
 use embergrid_client::Tls;
+use embergrid_types::{Error, Result, check_local_path};
+
+use super::rows::unreadable;
 
 const CERTIFICATE: &str = "EMBERGRID_CLIENT_CERT";
 const KEY: &str = "EMBERGRID_CLIENT_KEY";

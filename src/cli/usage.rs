@@ -3,9 +3,9 @@
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use clap::{ArgMatches, error::ErrorKind};
+use embergrid_types::{Error, check_local_path};
 
 use super::output::Output;
-use embergrid_base::types::{Error, check_local_path};
 
 /// A usage error, or the help or version text, to print instead of running a command.
 #[derive(Debug)]

@@ -1,12 +1,13 @@
 //! Administrative calls.
 
-use super::{Client, channel, cluster::BoxFuture};
-use crate::wire::v1;
 use embergrid_api::{
     admin::{AdminCall, CallInfo, Effect},
     resource::Json,
 };
-use embergrid_base::types::Result;
+use embergrid_types::Result;
+
+use super::{Client, channel, cluster::BoxFuture};
+use crate::wire::v1;
 
 impl Client {
     /// Makes an [administrative call](crate::admin). If its outcome is unknown, it is repeated only if its

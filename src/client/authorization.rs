@@ -7,10 +7,10 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{AccessToken, Class, Error, Result};
 use tonic::{Request, Status, metadata::AsciiMetadataValue, service::Interceptor};
 
 use super::Options;
-use embergrid_base::types::{AccessToken, Class, Error, Result};
 
 /// The source of a client's access token. A file or a supplier is read for each new call and stream, so its
 /// token can be rotated.

@@ -2,11 +2,12 @@
 
 use std::task::{Context, Poll, Waker};
 
+use embergrid_base::session::Caller;
+use embergrid_types::Error;
 use slab::Slab;
 use smallvec::SmallVec;
 
 use crate::wire::v1::reply;
-use embergrid_base::{session::Caller, types::Error};
 
 /// The result of an operation.
 pub(super) type Answer = Result<reply::Answer, Error>;

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use embergrid_types::{Error, Result};
 use tonic::{service::interceptor::InterceptedService, transport::Endpoint};
 
 use super::{Options, authorization::Authorization};
-use crate::wire::{MAX_FRAME_BYTES, v1::admin_client::AdminClient, v1::grid_client::GridClient};
-use embergrid_base::types::{Error, Result};
+use crate::wire::{
+    MAX_FRAME_BYTES,
+    v1::{admin_client::AdminClient, grid_client::GridClient},
+};
 
 /// Flow control windows of a call and of a connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;

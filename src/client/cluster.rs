@@ -2,6 +2,8 @@
 
 use std::{pin::Pin, sync::Arc};
 
+use embergrid_base::session::Operation;
+use embergrid_types::{Error, Result};
 use tokio::{
     sync::{OnceCell, watch},
     time::{sleep, timeout},
@@ -14,10 +16,6 @@ use super::{
     declined::Declined,
     load::OrderedRows,
     unary::{RETRY, UnaryChannel},
-};
-use embergrid_base::{
-    session::Operation,
-    types::{Error, Result},
 };
 
 /// The body of an `async fn` is compiled in each crate that polls it. A function that returns this type is

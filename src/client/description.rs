@@ -2,12 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_base::row::{Schema, label::time_columns};
+use embergrid_types::{Error, KeyKind, MapId, Result, SchemaId};
+
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
-use embergrid_base::{
-    row::{Schema, label::time_columns},
-    types::{Error, KeyKind, MapId, Result, SchemaId},
-};
 
 /// The description of a map.
 #[derive(Clone, Debug)]

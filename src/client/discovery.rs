@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_types::{Error, Result};
 use tokio::{task::JoinSet, time::sleep};
 use tonic::Status;
 
@@ -14,7 +15,6 @@ use crate::wire::{
     from_status,
     v1::{Topology, WatchTopologyRequest},
 };
-use embergrid_base::types::{Error, Result};
 
 /// The delay between connection attempts. A node that was stopped or cut off accepts connections, and then is
 /// silent.

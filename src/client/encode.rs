@@ -1,6 +1,8 @@
 //! PURE: operations, encoded once and sent any number of times.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use embergrid_base::session::Operation;
+use embergrid_types::Key;
 use prost::{
     Message,
     encoding::{self, WireType},
@@ -8,7 +10,6 @@ use prost::{
 
 use super::wire::v1;
 use crate::wire::{Packed, v1::op::Verb};
-use embergrid_base::{session::Operation, types::Key};
 
 /// The maximum size of an operation's per-attempt fields (tag, number and cluster) and of its length prefix
 /// in a frame.
@@ -26,7 +27,7 @@ pub(super) struct EncodedOp {
     bytes: Bytes,
     /// The cluster that has described its map.
     cluster: u64,
-    /// The offset of the key. A key has at most [`MAX_KEY_BYTES`](embergrid_base::types::MAX_KEY_BYTES).
+    /// The offset of the key. A key has at most [`MAX_KEY_BYTES`](embergrid_types::MAX_KEY_BYTES).
     key_at: u8,
     key_len: u16,
     is_write: bool,

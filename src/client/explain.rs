@@ -1,14 +1,12 @@
 //! Explanations: the contribution of each feature to a score.
 
 use bytes::Bytes;
+use embergrid_api::{report::explanation::Explanation, resource::Json};
+use embergrid_base::row::Schema;
+use embergrid_types::{Error, Result};
 
 use super::{Client, IntoKey, Map, channel, predict::fitting};
 use crate::wire::{schema_chain, v1};
-use embergrid_api::{report::explanation::Explanation, resource::Json};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Result},
-};
 
 impl Map {
     /// Explains a score of a stored row, with the revision of the binding that computed it. `column` may be

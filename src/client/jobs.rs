@@ -1,11 +1,12 @@
 //! Jobs: long computations that run in the background of the cluster.
 
-use super::{Client, Map, Sql};
 use embergrid_api::{
     admin::{GetJob, ListJobs, StartBackfill, StartScoring},
     report::job::Job,
 };
-use embergrid_base::types::Result;
+use embergrid_types::Result;
+
+use super::{Client, Map, Sql};
 
 impl Client {
     /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or

@@ -1,6 +1,6 @@
 //! Conversions to keys.
 
-use embergrid_base::types::{Key, KeyRef, Result};
+use embergrid_types::{Key, KeyRef, Result};
 
 /// A value that can be used as a key. Text and bytes beyond the limit are refused.
 pub trait IntoKey {

@@ -88,16 +88,14 @@ pub use backup::{
 };
 pub use cluster::Client;
 pub use description::Description;
-pub use shorthands::Deployment;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_api::{admin, report, resource};
 pub use embergrid_base::{
     load::{Fault, LoadInput, LoadMode, LoadOptions, LoadPlan, LoadReport, RowOutcome},
     row::{Column, Expiry, Kind, Parameter, Parameters, Patch, Patcher, RowRef, Scalar, Schema},
-    types::{
-        AccessToken, Backoff, Class, Error, Key, KeyKind, RemovalCause, Result, RowVersion, TimeUnit,
-        Timestamp,
-    },
+};
+pub use embergrid_types::{
+    AccessToken, Backoff, Class, Error, Key, KeyKind, RemovalCause, Result, RowVersion, TimeUnit, Timestamp,
 };
 pub use key::IntoKey;
 pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};
@@ -111,6 +109,7 @@ pub use read::Rows;
 pub use remove_where::Removal;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
+pub use shorthands::Deployment;
 pub use sql::{SqlBatch, SqlRows};
 pub use statement::Statement;
 pub use subscription::{Event, EventKind, Subscribe, Subscription};

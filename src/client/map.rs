@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::{
+    row,
+    row::{MAX_ROW_BYTES, Schema},
+};
+use embergrid_types::{Error, Key, Result, RowVersion};
 use parking_lot::RwLock;
 use serde::Serialize;
 use smallvec::smallvec;
@@ -20,10 +25,6 @@ use super::{
     unary::RETRY,
 };
 use crate::wire::v1::{self, op::Verb};
-use embergrid_base::{
-    row::{self, MAX_ROW_BYTES, Schema},
-    types::{Error, Key, Result, RowVersion},
-};
 
 /// A map. Cheap to clone.
 ///

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use embergrid_base::types::Key;
+use embergrid_types::Key;
 
 /// The occurrence of the last write to each row.
 #[derive(Debug, Default)]

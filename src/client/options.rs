@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use embergrid_types::Backoff;
+
 use super::{Tls, TokenSource};
 use crate::wire::MAX_OUTSTANDING;
-use embergrid_base::types::Backoff;
 
 /// Addresses, timeouts and limits of a client.
 #[derive(Clone, Debug)]

@@ -1,13 +1,11 @@
 //! Predictions: scores of rows that are not stored.
 
 use bytes::Bytes;
+use embergrid_base::row::Schema;
+use embergrid_types::{Error, Result, unversioned};
 
 use super::{Client, channel};
 use crate::wire::{schema_chain, v1};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Result, unversioned},
-};
 
 /// The size limit for the rows of one request, in bytes; only a single row may exceed it.
 const REQUEST_BYTES: usize = 512 << 10;

@@ -1,10 +1,6 @@
 //! Entry processors: their deployment, their calls, and jobs that update all rows.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use super::{Client, IntoKey, Map, Put, Sql, calls::Answer, unique::unique_id};
-use crate::wire::v1::{self, op::Verb, reply};
 use embergrid_api::{
     admin::{DeployProcessor, DeployedProcessor, Effect, RemoveProcessor, StartUpdate},
     report::job::Job,
@@ -13,10 +9,12 @@ use embergrid_api::{
         processor::{ProcessorSpec, check_argument, check_module_size},
     },
 };
-use embergrid_base::{
-    row::Parameters,
-    types::{Class, Error, Result, shown_name},
-};
+use embergrid_base::row::Parameters;
+use embergrid_types::{Class, Error, Result, shown_name};
+use serde::{Deserialize, Serialize};
+
+use super::{Client, IntoKey, Map, Put, Sql, calls::Answer, unique::unique_id};
+use crate::wire::v1::{self, op::Verb, reply};
 
 /// A processor and its argument.
 #[derive(Clone, Debug)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use embergrid_types::RowVersion;
+
 use crate::wire::v1::{self, PutMode};
-use embergrid_base::types::RowVersion;
 
 /// The options of [`Map::set_with`](crate::Map::set_with).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

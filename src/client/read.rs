@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use embergrid_types::{Error, Key, Result};
 use serde::de::DeserializeOwned;
 use tonic::Streaming;
 
@@ -10,7 +11,6 @@ use crate::wire::{
     encode_parameters, from_status,
     v1::{self, op::Verb, reply},
 };
-use embergrid_base::types::{Error, Key, Result};
 
 const ROW: Verb = Verb::Get(v1::GetOp { only_version: false });
 const VERSION: Verb = Verb::Get(v1::GetOp { only_version: true });

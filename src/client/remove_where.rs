@@ -1,10 +1,10 @@
 //! Removal by a predicate: a query, and a compare-and-remove for each of its rows.
 
+use embergrid_types::{Error, Key, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Map, Rows, Sql, write::written};
 use crate::wire::v1::{self, op::Verb};
-use embergrid_base::types::{Error, Key, Result};
 
 /// The number of rows removed in one batch.
 const BATCH_ROWS: usize = 1_024;

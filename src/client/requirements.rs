@@ -1,10 +1,11 @@
 //! Decoding requirements: the schema and the bindings that the description of a map needs for an answer.
 
+use embergrid_base::row::written_under;
+use embergrid_types::SchemaId;
 use smallvec::SmallVec;
 
 use super::Description;
 use crate::wire::v1;
-use embergrid_base::{row::written_under, types::SchemaId};
 
 /// The latest schema and the bindings that some rows or scores refer to.
 #[derive(Default)]

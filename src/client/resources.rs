@@ -1,11 +1,12 @@
 //! Resources of all kinds: apply, get, list and delete.
 
-use super::Client;
 use embergrid_api::{
     admin::{Apply, Delete, Effect, Get, List},
     resource::{Applied, Json, Resource, Spec, Typed},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
+
+use super::Client;
 
 impl Client {
     /// Creates or changes one resource. Fails like [`Apply`].

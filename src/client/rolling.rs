@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_base::row::{Kind, parse_entity};
+use embergrid_types::{Key, Result, Timestamp};
 use serde::Serialize;
 
 use super::{IntoKey, Map, Row, channel};
 use crate::wire::v1::{self, PutMode, forget_request::Entities, op::Verb};
-use embergrid_base::{
-    row::{Kind, parse_entity},
-    types::{Key, Result, Timestamp},
-};
 
 impl Map {
     /// The rolling features of an entity as of now: what its next event would get.

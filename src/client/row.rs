@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::{
+    row,
+    row::{ADMITTED, Builder, CREATED, Column, LABELS_ADMITTED, RowRef, Scalar, Schema, Writer},
+};
+use embergrid_types::{Error, Result, RowVersion};
 use serde::de::DeserializeOwned;
 
 use super::score::{Binding, Unscored};
 use crate::wire::v1;
-use embergrid_base::{
-    row::{self, ADMITTED, Builder, CREATED, Column, LABELS_ADMITTED, RowRef, Scalar, Schema, Writer},
-    types::{Error, Result, RowVersion},
-};
 
 /// A stored value: a row of a feature map, or the bytes of a plain one.
 #[derive(Clone, Debug)]

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Scalar, Schema, VectorRef};
+use embergrid_types::{BindingId, Error, Result, SchemaId};
 use serde::Serialize;
 
 use crate::wire::v1::{self, score_value::Value};
-use embergrid_base::{
-    row::{Scalar, Schema, VectorRef},
-    types::{BindingId, Error, Result, SchemaId},
-};
 
 /// A binding as scores and lineage refer to it. [`Client::bindings`](super::Client::bindings) returns the
 /// whole definitions.
@@ -176,8 +174,9 @@ fn scalar(value: Option<&Value>) -> Scalar<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_base::row::{Column, Kind};
+
+    use super::*;
 
     #[test]
     fn a_score_under_an_earlier_schema_keeps_its_name() {

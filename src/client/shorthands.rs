@@ -1,15 +1,15 @@
 //! Shorthands for the usual administrative calls on maps, models and bindings, and the deployment of models.
 
 use bytes::Bytes;
-
-use super::{Client, Description, channel};
-use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_api::{
     admin::{Apply, Effect, RemoveModel, Status},
     report::status::ClusterStatus,
     resource::{Applied, Json, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
 };
-use embergrid_base::types::{Class, Result, Timestamp};
+use embergrid_types::{Class, Result, Timestamp};
+
+use super::{Client, Description, channel};
+use crate::wire::v1::{self, deploy_request::Part};
 
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::row::{Column, Scalar, from_values, tuple};
+use embergrid_types::{Class, Error, Key, Result};
 use prost::Message;
 use serde::de::DeserializeOwned;
 use smallvec::smallvec;
@@ -12,10 +14,6 @@ use super::{Client, Statement, channel, encode::EncodedOp};
 use crate::wire::{
     MAX_STATEMENT_BYTES, column, from_status,
     v1::{self, reply},
-};
-use embergrid_base::{
-    row::{Column, Scalar, from_values, tuple},
-    types::{Class, Error, Key, Result},
 };
 
 impl Client {

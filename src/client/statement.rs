@@ -1,13 +1,11 @@
 //! A statement with its parameters and lookups.
 
 use bytes::Bytes;
+use embergrid_base::row::Parameter;
+use embergrid_types::{Key, Result, shown_name};
 
 use super::{IntoKey, Sql};
 use crate::wire::{encode_parameters, v1};
-use embergrid_base::{
-    row::Parameter,
-    types::{Key, Result, shown_name},
-};
 
 /// The argument of [`Client::sql`](super::Client::sql). A plain string and a [`Sql`] convert to one without
 /// lookups.

@@ -2,6 +2,10 @@
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration};
 
+use embergrid_types::{
+    Class, Epoch, Error, Generation, Key, PartitionId, Position, RemovalCause, Result, ResumeToken,
+    RowVersion, Seq,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
@@ -13,10 +17,6 @@ use super::{
     unary::{RETRY, is_broken},
 };
 use crate::wire::{encode_parameters, event_kind, from_status, v1};
-use embergrid_base::types::{
-    Class, Epoch, Error, Generation, Key, PartitionId, Position, RemovalCause, Result, ResumeToken,
-    RowVersion, Seq,
-};
 
 /// The options of a subscription.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,7 @@
 //! Client-side TLS: trusted CAs and the client certificate.
 
+use embergrid_types::{Error, Result};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
-
-use embergrid_base::types::{Error, Result};
 
 /// The TLS settings of a client: the CAs that it verifies nodes against, and optionally its own certificate.
 #[derive(Clone, Debug)]

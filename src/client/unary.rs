@@ -3,6 +3,8 @@
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
+use embergrid_api::admin::Effect;
+use embergrid_types::{Backoff, CallError, Result};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{ConnectError, Response, Status};
@@ -14,8 +16,6 @@ use super::{
     discovery::{Found, connect_any},
 };
 use crate::wire::{NOT_EXECUTED, from_status};
-use embergrid_api::admin::Effect;
-use embergrid_base::types::{Backoff, CallError, Result};
 
 /// Delays between attempts.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(500));

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::Client;
 use embergrid_api::{
     admin::{Apply, Effect, RotateToken},
     resource::{Json, Spec, Typed, user::UserSpec},
 };
-use embergrid_base::types::{AccessToken, Error, Result};
+use embergrid_types::{AccessToken, Error, Result};
+
+use super::Client;
 
 impl Client {
     /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read

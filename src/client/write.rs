@@ -3,6 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use embergrid_api::resource::decision::FALLBACK_SUFFIX;
+use embergrid_base::row::{Scalar, write_warnings};
+use embergrid_types::{Class, Error, Key, Result, RowVersion};
 use serde::Serialize;
 
 use super::{
@@ -17,11 +20,6 @@ use super::{
 use crate::wire::{
     encode_parameters,
     v1::{self, PutMode, op::Verb, reply},
-};
-use embergrid_api::resource::decision::FALLBACK_SUFFIX;
-use embergrid_base::{
-    row::{Scalar, write_warnings},
-    types::{Class, Error, Key, Result, RowVersion},
 };
 
 /// The result of removing one row.

@@ -3,12 +3,15 @@
 //! A *check* connects and refuses what cannot work, with the remedy, within a few seconds. It changes nothing
 //! in the other system.
 
+use std::sync::Arc;
+
+use embergrid_api::resource::{connection::ConnectionSpec, source::Encoding};
+use embergrid_types::{Error, Result};
+
 #[cfg(feature = "kafka")]
 use crate::kafka;
 #[cfg(feature = "postgres")]
 use crate::postgres;
-use std::sync::Arc;
-
 use crate::{
     Options,
     definition::{SinkDefinition, SourceDefinition},
@@ -18,8 +21,6 @@ use crate::{
     source::{Item, SourceTask, retry::RetryDecoder},
     status::TaskStatus,
 };
-use embergrid_api::resource::{connection::ConnectionSpec, source::Encoding};
-use embergrid_base::types::{Error, Result};
 
 /// Checks that a connection can be made.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<()> {

@@ -1,6 +1,6 @@
 //! PURE: the names of scheduled backups, and the choice of those to delete (protocol rule 103).
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time. The suffix

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::{Options, decode::FieldWatch};
 use embergrid_api::resource::connection::ConnectionSpec;
-use embergrid_base::types::Result;
-use embergrid_core::{
-    catalog::{Catalog, Connector, Sink, Source},
-    mapping::Mapping,
-    partition::MapView,
-};
+use embergrid_catalog::{Catalog, Connector, Sink, Source};
+use embergrid_core::{mapping::Mapping, partition::MapView};
+use embergrid_types::Result;
+
+use crate::{Options, decode::FieldWatch};
 
 /// A source or a sink as of one catalog, which for a check is the one that an apply would make.
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! The reasons why a task ends.
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 /// The failure of a task. That of a single record is a dead letter instead.
 #[derive(Clone, Debug)]

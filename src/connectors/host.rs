@@ -7,6 +7,15 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::{
+    admin::{Retried, RetryConnector},
+    resource::connector::ConnectorLag,
+};
+use embergrid_catalog::{Catalog, UserId};
+use embergrid_core::partition::MapView;
+use embergrid_node::runtime::Grid;
+use embergrid_service::connectors::{ConnectorHost, Probe, TaskReport};
+use embergrid_types::{ConnectorId, Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -15,15 +24,6 @@ use crate::{
     Connectors, Options, adapter, backups, dead_letters::retry, definition::Definition, preview,
     supervisor::Shared, symptoms,
 };
-use embergrid_api::admin::{Retried, RetryConnector};
-use embergrid_api::resource::connector::ConnectorLag;
-use embergrid_base::types::{ConnectorId, Error, Result};
-use embergrid_core::{
-    catalog::{Catalog, UserId},
-    partition::MapView,
-};
-use embergrid_node::runtime::Grid;
-use embergrid_service::connectors::{ConnectorHost, Probe, TaskReport};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The samples that a rate spans: five intervals.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use embergrid_core::catalog::ConnectorSupport;
+use embergrid_catalog::ConnectorSupport;
 
 /// The settings of [`Connectors`](crate::Connectors).
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,10 @@
 //! The first records of a source as a dry run shows them, each above its write.
 
+use embergrid_base::row::{RowRef, scalar_to_json, to_json};
+use embergrid_catalog::Map;
+use embergrid_core::partition::RecordOp;
+use embergrid_service::row_json::keyed;
+use embergrid_types::Result;
 use serde_json::Value;
 
 use crate::{
@@ -7,12 +12,6 @@ use crate::{
     source::{Context, Decoded, Item},
     status::Observed,
 };
-use embergrid_base::{
-    row::{RowRef, scalar_to_json, to_json},
-    types::Result,
-};
-use embergrid_core::{catalog::Map, partition::RecordOp};
-use embergrid_service::row_json::keyed;
 
 /// The most characters of a line.
 const MAX_CHARS: usize = 2000;

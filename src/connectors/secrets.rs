@@ -5,9 +5,10 @@ use std::{
     io::{ErrorKind, Read},
 };
 
-use crate::Options;
 use embergrid_api::resource::connection::Secret;
-use embergrid_base::types::{Error, Result, check_name};
+use embergrid_types::{Error, Result, check_name};
+
+use crate::Options;
 
 /// The longest secret, in bytes. A bundle of certificates fits.
 const MAX_BYTES: u64 = 1 << 20;

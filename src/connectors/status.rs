@@ -5,12 +5,12 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
+use embergrid_api::resource::warning::{Warning, WarningKind};
+use embergrid_catalog::Map;
+use embergrid_types::{Error, SplitId};
 use parking_lot::Mutex;
 
 use crate::{dead_letters::retry::Retries, decode::FieldWatch, symptoms::RecentShare};
-use embergrid_api::resource::warning::{Warning, WarningKind};
-use embergrid_base::types::{Error, SplitId};
-use embergrid_core::catalog::Map;
 
 /// The number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;

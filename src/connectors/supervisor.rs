@@ -7,6 +7,10 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::{Catalog, Command, Connector, ConnectorCommand, Map, RunState, Sink, Source, TaskId};
+use embergrid_core::partition::View;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Backoff, ConnectorId, Error, Generation, Result, SplitId};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
@@ -21,12 +25,6 @@ use crate::{
     sink, source,
     status::{Observed, TaskStatus},
 };
-use embergrid_base::types::{Backoff, ConnectorId, Error, Generation, Result, SplitId};
-use embergrid_core::{
-    catalog::{Catalog, Command, Connector, ConnectorCommand, Map, RunState, Sink, Source, TaskId},
-    partition::View,
-};
-use embergrid_node::runtime::Grid;
 
 /// The pauses before a task starts again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

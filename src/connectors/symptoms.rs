@@ -1,12 +1,11 @@
 //! Detectors for records that are valid, but no longer fit their source.
 
-use crate::definition::SourceDefinition;
 use embergrid_api::resource::{connection::ConnectionSpec, source::WriteMode};
 use embergrid_base::row::Kind;
-use embergrid_core::{
-    catalog::DeleteEffect,
-    expr::{FieldPath, Part, RecordExpr},
-};
+use embergrid_catalog::DeleteEffect;
+use embergrid_definitions::expr::{FieldPath, Part, RecordExpr};
+
+use crate::definition::SourceDefinition;
 
 /// Warns of a key that has nothing to tell the events of one entity apart. MQTT messages that arrive together
 /// share their `@time`.

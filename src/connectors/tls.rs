@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::connection::Secret;
+use embergrid_types::{Error, Result};
 use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
 use crate::Options;
-use embergrid_api::resource::connection::Secret;
-use embergrid_base::types::{Error, Result};
 
 impl Options {
     /// A client that trusts `ca`, or else the system's certificates, and presents a certificate with its key

@@ -2,12 +2,13 @@
 
 use std::{fs, io, path::Path};
 
+use embergrid_types::{AccessToken, Digest, Error, Result};
+
 use super::{
     data_dir::{random_bytes, write_atomically},
     group::Group,
     handle::Options,
 };
-use embergrid_base::types::{AccessToken, Digest, Error, Result};
 
 /// The token file in the data directory of the bootstrapping node.
 const FILE: &str = "admin.token";

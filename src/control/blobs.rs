@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_types::{Digest, Error, Result};
 use futures_util::future::BoxFuture;
 
 use super::{
@@ -15,7 +16,6 @@ use super::{
     disk_space::is_out_of_space,
     task::try_blocking,
 };
-use embergrid_base::types::{Digest, Error, Result};
 
 const MODELS: &str = "models";
 
@@ -145,8 +145,9 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Class;
+
     use super::*;
-    use embergrid_base::types::Class;
 
     #[tokio::test]
     async fn a_panic_is_not_reported_as_a_shutdown() {

@@ -6,7 +6,7 @@
 //! none. So fewer than `2 n` nodes can never form two clusters, however the network is partitioned. A promise
 //! holds until its recipient reports that the round is over, or has been unreachable for a long time.
 
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The bootstrap state of a node without a cluster.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_types::{Error, NodeId, Result, read_toml};
 use ring::rand::{SystemRandom, generate};
 use serde::Deserialize;
 
 use super::checksum::checksum;
-use embergrid_base::types::{Error, NodeId, Result, read_toml};
 
 const LOCK: &str = "lock";
 const NODE: &str = "node.toml";

@@ -21,12 +21,11 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::Catalog;
+use embergrid_types::{Error, NodeId};
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 use tokio::sync::watch;
-
-use embergrid_base::types::{Error, NodeId};
-use embergrid_catalog::Catalog;
 
 /// The delay before a write is retried on a full disk.
 const RETRY_EVERY: Duration = Duration::from_millis(100);

@@ -9,6 +9,9 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::voters::is_majority;
+use embergrid_net::{Call, Net, on_beat};
+use embergrid_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -20,9 +23,6 @@ use super::{
     group::Group,
     raft::{HEARTBEAT_MS, LogId},
 };
-use embergrid_base::types::NodeId;
-use embergrid_catalog::voters::is_majority;
-use embergrid_net::{Call, Net, on_beat};
 
 /// The timeout of a pre-vote request.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(150);

@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
+use embergrid_types::NodeId;
+
 use super::raft::LogId;
-use embergrid_base::types::NodeId;
 
 /// The duration of a step.
 pub(super) const STEP_MS: u64 = 50;

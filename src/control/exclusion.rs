@@ -3,13 +3,13 @@
 
 use std::future::pending;
 
+use embergrid_types::{Error, Incarnation, Result};
 use openraft::raft::AppendEntriesRequest;
 
 use super::{
     group::Group,
     raft::{LogId, Types},
 };
-use embergrid_base::types::{Error, Incarnation, Result};
 
 const ONE_PROCESS_HINT: &str = "a data directory belongs to one process. To add a node, start it with an empty \
     directory. If this process is the original and was paused, keep its directory and stop the clone";

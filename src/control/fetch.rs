@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use embergrid_net::{Call, Lane, Net, Raw};
+use embergrid_types::{Digest, Error, NodeId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::group::Group;
-use embergrid_base::types::{Digest, Error, NodeId, Result};
-use embergrid_net::{Call, Lane, Net, Raw};
 
 /// The size of one requested part.
 const PART_BYTES: u64 = 8 << 20;

@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_catalog::{ClusterKey, Command, Founding, Node, Response};
+use embergrid_net::{Call, Net};
+use embergrid_types::{Error, NodeId, Result};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +18,6 @@ use super::{
     proposal::Outcome,
     start::Search,
 };
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_catalog::{ClusterKey, Command, Founding, Node, Response};
-use embergrid_net::{Call, Net};
 
 /// The timeout of the calls in this module.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,6 +7,9 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+use embergrid_catalog::{Catalog, Command, Inventory, Node};
+use embergrid_net::{Call, Net, Peer};
+use embergrid_types::{Error, NodeId, Result};
 use openraft::{BasicNode, Membership};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -15,10 +18,6 @@ use super::{
     blobs::Blobs, bootstrap::Bootstrap, disk::Disk, election_timer::ElectionTimer, leadership::Leadership,
     log::Log, raft::Raft, starts::Starts,
 };
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_catalog::Inventory;
-use embergrid_catalog::{Catalog, Command, Node};
-use embergrid_net::{Call, Net, Peer};
 
 /// An admission check for commands. It runs on the leader, and no other checked command is applied between
 /// the check and the command.

@@ -13,6 +13,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_catalog::{
+    Catalog, Command, ConnectorSupport, Durability, Format, Inventory, Node, Response, voters,
+};
+use embergrid_net::Net;
+use embergrid_types::{CallError, CatalogVersion, Digest, Error, Incarnation, NodeId, Result};
 use futures_util::future::BoxFuture;
 use openraft::error::Fatal;
 use parking_lot::Mutex;
@@ -39,10 +44,6 @@ use super::{
     starts::Starts,
     voter_reconciler,
 };
-use embergrid_base::types::{CallError, CatalogVersion, Digest, Error, Incarnation, NodeId, Result};
-use embergrid_catalog::{Catalog, Command, Node, Response, voters};
-use embergrid_catalog::{ConnectorSupport, Durability, Format, Inventory};
-use embergrid_net::Net;
 
 /// The options of the control group on one node.
 #[derive(Clone, Debug)]

@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_catalog::{Command, Inventory, Node, Response};
+use embergrid_net::{Call, Net};
+use embergrid_types::{Class, Error, Incarnation, NodeId, Result};
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
@@ -10,10 +13,6 @@ use super::{
     proposal::Outcome,
     starts::Starts,
 };
-use embergrid_base::types::{Class, Error, Incarnation, NodeId, Result};
-use embergrid_catalog::Inventory;
-use embergrid_catalog::{Command, Node, Response};
-use embergrid_net::{Call, Net};
 
 /// The timeout of a join. The leader commits two entries: one adds the learner, and one records the start.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(12);

@@ -40,11 +40,12 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use embergrid_base::row::schema_file::MapFile;
+    use embergrid_catalog::Command;
+    use embergrid_net::Raw;
+    use embergrid_types::codec;
 
     use super::*;
-    use embergrid_base::types::codec;
-    use embergrid_catalog::{Command, MapFile};
-    use embergrid_net::Raw;
 
     #[test]
     fn commands_and_bytes_survive_the_codec() {

@@ -1,10 +1,10 @@
 //! Tracks the leader of the control group.
 
+use embergrid_types::NodeId;
 use openraft::ServerState;
 use tokio::sync::watch;
 
 use super::raft::Metrics;
-use embergrid_base::types::NodeId;
 
 /// The leadership of the control group, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -58,8 +58,7 @@ mod task;
 mod tests;
 mod voter_reconciler;
 
-pub use administrator::FirstAdministrator;
-pub use administrator::random_token;
+pub use administrator::{FirstAdministrator, random_token};
 pub use blobs::Blobs;
 pub use data_dir::{create as create_private_dir, private, write_atomically};
 pub use group::Admission;

@@ -2,6 +2,7 @@
 
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
 
+use embergrid_types::NodeId;
 use openraft::{
     AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogId, RaftLogReader, StorageIOError,
     storage::{LogFlushed, RaftLogStorage},
@@ -12,7 +13,6 @@ use super::{
     disk::{Batch, Disk, Fact, Fault, blocking},
     raft::{Entry, LogId, StorageError, Types, Vote},
 };
-use embergrid_base::types::NodeId;
 
 /// The maximum size of the entries in one AppendEntries request. A larger entry is sent alone.
 const SENT_BYTES: usize = 256 << 10;

@@ -2,6 +2,7 @@
 
 use std::{io::Cursor, sync::Arc};
 
+use embergrid_catalog::{Catalog, ResponseCache};
 use openraft::{
     EntryPayload, ErrorSubject, ErrorVerb, LogIdOptionExt, OptionalSend, RaftSnapshotBuilder,
     storage::RaftStateMachine,
@@ -14,7 +15,6 @@ use super::{
     log::storage_error,
     raft::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types},
 };
-use embergrid_catalog::{Catalog, ResponseCache};
 
 /// The replicated state: the catalog, the response cache and openraft's bookkeeping.
 #[derive(Clone, Default, Serialize, Deserialize)]

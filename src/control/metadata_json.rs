@@ -1,9 +1,8 @@
 //! The catalog's metadata within a JSON document of another crate.
 
+use embergrid_catalog::Metadata;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};
 use serde_json::value::{RawValue, to_raw_value};
-
-use embergrid_catalog::Metadata;
 
 /// [`Metadata`] that only `serde_json` can encode and decode, in the same form as without this wrapper.
 ///
@@ -36,8 +35,9 @@ impl<'de> Deserialize<'de> for MetadataJson {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_catalog::Catalog;
+
+    use super::*;
 
     #[test]
     fn the_wrapper_does_not_change_the_json() {

@@ -7,6 +7,8 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::{Command, Submission};
+use embergrid_types::{Error, NodeId, Result};
 use openraft::EntryPayload;
 
 use super::{
@@ -16,8 +18,6 @@ use super::{
     machine::Machine,
     raft::Entry,
 };
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_catalog::{Command, Submission};
 
 /// A node's persistent control state, loaded but not running yet.
 pub struct Opened {

@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use embergrid_net::{Call, Lane, Net, Peer, Raw};
+use embergrid_types::{Class, Error, NodeId, Result};
 use openraft::{
     BasicNode, RaftNetwork, RaftNetworkFactory,
     error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable},
@@ -26,8 +28,6 @@ use super::{
     json::Json,
     raft::{LogId, SnapshotMeta, Types, Vote},
 };
-use embergrid_base::types::{Class, Error, NodeId, Result};
-use embergrid_net::{Call, Lane, Net, Peer, Raw};
 
 /// The delay before an unreachable node is retried: below a heartbeat interval. With a longer delay, a node
 /// that has come back could time out and start an election.

@@ -2,6 +2,9 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use embergrid_catalog::{Catalog, Command, Response, Restart, Step, Submission, SubmissionId};
+use embergrid_net::{Call, Net};
+use embergrid_types::{Backoff, CallError, Error, NodeId, Result};
 use openraft::{
     error::{CheckIsLeaderError, RaftError},
     metrics::WaitError,
@@ -16,9 +19,6 @@ use super::{
     json::Json,
     leadership::leader_replaced,
 };
-use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
-use embergrid_catalog::{Catalog, Command, Response, Restart, Step, Submission, SubmissionId};
-use embergrid_net::{Call, Net};
 
 /// The time for which a proposal is retried.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_catalog::Catalog;
+use embergrid_types::{CatalogVersion, Result};
 use tokio::{sync::watch, time::sleep};
 
 use super::{
@@ -13,8 +15,6 @@ use super::{
     group::failed,
     raft::Raft,
 };
-use embergrid_base::types::{CatalogVersion, Result};
-use embergrid_catalog::Catalog;
 
 /// The interval of requests to openraft, which ignores them while it builds an earlier snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,10 +2,9 @@
 
 use std::{io::Cursor, sync::Arc};
 
-use openraft::{BasicNode, Config, SnapshotPolicy};
-
-use embergrid_base::types::{Error, Result};
 use embergrid_catalog::{Response, Submission};
+use embergrid_types::{Error, Result};
+use openraft::{BasicNode, Config, SnapshotPolicy};
 
 /// The result of applying an entry; `None` for openraft's own entries.
 pub(super) type Answer = Option<Result<Response>>;

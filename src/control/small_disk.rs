@@ -11,10 +11,10 @@ use std::{
     },
 };
 
+use embergrid_types::NodeId;
 use redb::{StorageBackend, backends::InMemoryBackend};
 
 use super::{blobs::Blobs, disk::Disk, opened::Opened};
-use embergrid_base::types::NodeId;
 
 /// A disk that can become full.
 #[derive(Debug)]

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use embergrid_net::Net;
+use embergrid_types::{Error, Incarnation, NodeId, Result};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::{
@@ -13,8 +15,6 @@ use super::{
     handle::{Options, Started},
     join::{JOIN_TIMEOUT, Join, Joined},
 };
-use embergrid_base::types::{Error, Incarnation, NodeId, Result};
-use embergrid_net::Net;
 
 /// The polling interval while neither peers nor leadership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -11,6 +11,8 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::Catalog;
+use embergrid_types::{Error, NodeId, Result};
 use futures_util::future::BoxFuture;
 use openraft::{BasicNode, CommittedLeaderId, Membership};
 
@@ -21,8 +23,6 @@ use super::{
     opened::{Opened, broken},
     raft::{LogId, SnapshotMeta, StoredMembership, Vote},
 };
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_catalog::Catalog;
 
 /// The locked data directory of a stopped node, and the new cluster that it can start.
 pub struct Survivor {

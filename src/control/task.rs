@@ -1,8 +1,7 @@
 //! Errors of tokio tasks that have panicked or were cancelled.
 
+use embergrid_types::{Error, Result};
 use tokio::task::{JoinError, spawn_blocking};
-
-use embergrid_base::types::{Error, Result};
 
 /// The error of a request whose task has not finished. A runtime cancels its tasks when it shuts down, and
 /// another node may then serve the request. Otherwise the task has panicked, and `failure` says what it has

@@ -6,16 +6,16 @@ use std::{
     time::Duration,
 };
 
-use openraft::ChangeMembers;
-use tokio::time::timeout;
-
-use super::group::Group;
-use embergrid_base::types::NodeId;
 use embergrid_catalog::{
     Catalog, Member,
     voters::{self, Change, Standing},
 };
 use embergrid_net::on_beat;
+use embergrid_types::NodeId;
+use openraft::ChangeMembers;
+use tokio::time::timeout;
+
+use super::group::Group;
 
 /// The interval of the loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -19,6 +19,3 @@ pub mod reconciler;
 pub mod storage;
 pub mod store;
 pub mod worker;
-
-pub use embergrid_catalog as catalog;
-pub use embergrid_definitions::{enrich, erasure, expr, rolling};

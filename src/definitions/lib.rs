@@ -1,6 +1,6 @@
 //! The compiled forms of what users define for a map: expressions, rolling features and enrichment.
 //!
-//! Nothing here performs I/O, reads a clock or stores rows. `embergrid-core` re-exports the modules.
+//! Nothing here performs I/O, reads a clock or stores rows.
 
 pub mod enrich;
 pub mod erasure;

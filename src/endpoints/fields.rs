@@ -2,12 +2,11 @@
 
 use std::cell::Cell;
 
+use embergrid_api::resource::processor::MAX_MODULE_BYTES;
+use embergrid_service::bounded_json::{SHORT_BYTES, for_each_member};
+use embergrid_types::{Error, MAX_DOCUMENT_BYTES, Result, shown_name};
 use serde::de::{DeserializeOwned, value::MapDeserializer};
 use serde_json::value::RawValue;
-
-use embergrid_api::resource::processor::MAX_MODULE_BYTES;
-use embergrid_base::types::{Error, MAX_DOCUMENT_BYTES, Result, shown_name};
-use embergrid_service::bounded_json::{SHORT_BYTES, for_each_member};
 
 /// More fields than any request has.
 const MAX_FIELDS: usize = 32;
@@ -90,8 +89,9 @@ fn refusal(error: &serde_json::Error, field: Option<&str>) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_api::admin::Canary;
+
+    use super::*;
 
     #[test]
     fn a_malformed_request_is_refused_briefly_with_its_field() {

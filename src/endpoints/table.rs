@@ -1,16 +1,16 @@
 //! Administrative calls as JSON, for gRPC and HTTP alike.
 
-use futures_util::{FutureExt, future::BoxFuture};
-use schemars::{JsonSchema, Schema, SchemaGenerator};
-
-use crate::Fields;
 use embergrid_api::{
     admin::{AdminCall, CallInfo},
     for_each_admin_call,
     resource::Json,
 };
-use embergrid_base::types::Result;
 use embergrid_service::{Caller, Handle, Service, offload::offload};
+use embergrid_types::Result;
+use futures_util::{FutureExt, future::BoxFuture};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+use crate::Fields;
 
 /// Every call, in the order of the table.
 pub static ENDPOINTS: &[Endpoint] = &for_each_admin_call!(endpoint);

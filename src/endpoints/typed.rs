@@ -1,14 +1,13 @@
 //! The calls whose requests or replies the adapters handle as structs.
 
-use futures_util::{FutureExt, future::BoxFuture};
-
 use embergrid_api::{
     admin::{AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
     resource::Resource,
 };
-use embergrid_base::types::Result;
 use embergrid_node::runtime::{Deployed, Package};
 use embergrid_service::{Caller, Service};
+use embergrid_types::Result;
+use futures_util::{FutureExt, future::BoxFuture};
 
 type Reply<'a, T> = BoxFuture<'a, Result<T>>;
 

@@ -6,14 +6,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_types::Categories;
+
 use super::{
     DType, Data, Decoded, Dim, Labels, Port, Tensor,
     forest::Ensemble,
     graph::{Attribute, Graph, Node, OpName, Output, Type, Value, ValueId},
     operators::{LINK, Link, TREES},
 };
-
-use embergrid_types::Categories;
 
 /// The `ai.onnx` opset version of the generated nodes.
 const VERSION: i64 = 17;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::Categories;
+
 use super::{
     Error, Format, Limits, Missing, Port, budget::Budget, burn, foreign, graph::Graph, lightgbm, onnx,
     xgboost,
 };
-
-use embergrid_types::Categories;
 
 /// A summary of a model's structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

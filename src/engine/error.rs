@@ -1,7 +1,8 @@
 //! The engine's error type.
 
-use super::{Format, processing::TOKENIZE};
 use embergrid_types as types;
+
+use super::{Format, processing::TOKENIZE};
 
 /// An error from loading or running a model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -41,8 +41,10 @@ mod transpose;
 mod width;
 mod xgboost;
 
-use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    fmt,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 pub use backend::{Backend, Execution, Executor};
 use budget::Budget;
@@ -52,15 +54,14 @@ pub use cow::CowTensor;
 pub use error::Error;
 pub use format::Format;
 pub use graph::Missing;
+use graph::{Graph, Type, passes};
 pub use isolation::BatchDependence;
 pub use onnx::{file_within, read_model};
 pub use options::{Limits, Options};
+use plan::Plan;
 pub use plan::RanOn;
 pub use port::{Dim, Labels, Port};
 pub use tensor::{DType, Data, Tensor, TensorView};
-
-use graph::{Graph, Type, passes};
-use plan::Plan;
 
 /// The size of an operator, beside its weights.
 const OPERATOR_BYTES: usize = 256;

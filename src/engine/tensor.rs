@@ -214,7 +214,9 @@ macro_rules! each_number {
     }};
 }
 
-pub(super) use {each_data, each_number, each_view};
+pub(super) use each_data;
+pub(super) use each_number;
+pub(super) use each_view;
 
 /// A tensor that owns its elements. The product of `shape` equals the number of elements.
 #[derive(Clone, Debug, PartialEq)]

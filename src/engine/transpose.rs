@@ -65,8 +65,10 @@ pub(crate) fn to_rows<T: Pod>(columns: &[T], lanes: usize, rows: &mut [T], width
 mod avx {
     use std::arch::x86_64::{__m128, __m256, __m256d};
 
-    use pulp::bytemuck::{Pod, cast, cast_slice, pod_read_unaligned};
-    use pulp::x86::V3;
+    use pulp::{
+        bytemuck::{Pod, cast, cast_slice, pod_read_unaligned},
+        x86::V3,
+    };
 
     /// Blocks of `ROWS` rows and four columns. The last block in each direction overlaps the one before it.
     #[inline(always)]

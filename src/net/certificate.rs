@@ -3,12 +3,11 @@
 //! Keys use P-256, which every TLS library supports. Certificates are valid from 1975 to 4096, so clocks need
 //! not agree and nothing expires. To revoke a key, switch to a new CA.
 
+use embergrid_types::{Error, Result};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
-
-use embergrid_types::{Error, Result};
 
 /// A certificate and its private key, each in PEM.
 pub struct Certified {

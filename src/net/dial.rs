@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
+use embergrid_types::{Backoff, NodeId};
 use quinn::{Connection, ConnectionError};
 use tokio::{
     sync::watch,
@@ -17,7 +18,6 @@ use super::{
     shared::Shared,
     stream::HelloStream,
 };
-use embergrid_types::{Backoff, NodeId};
 
 /// The timeout for a handshake, the first hellos included.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(3);

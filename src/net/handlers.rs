@@ -3,6 +3,10 @@
 use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use embergrid_types::{
+    Error, Result,
+    codec::{self, Fault},
+};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 
@@ -10,10 +14,6 @@ use super::{
     call::{Call, frame_answer},
     hello::Peer,
     lane::Lane,
-};
-use embergrid_types::{
-    Error, Result,
-    codec::{self, Fault},
 };
 
 type Answering = Pin<Box<dyn Future<Output = Bytes> + Send>>;

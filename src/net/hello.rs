@@ -1,12 +1,12 @@
 //! The hello: the first message of both sides of a connection.
 
+use embergrid_types::{Incarnation, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
 use super::{
     lane::Lane,
     refusal::{Reason, Refusal},
 };
-use embergrid_types::{Incarnation, NodeId, codec};
 
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
 /// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use embergrid_types::{Error, Result};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, header};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -16,8 +17,6 @@ use tokio_rustls::rustls::{
     self, ClientConfig, RootCertStore,
     pki_types::{CertificateDer, pem::PemObject},
 };
-
-use embergrid_types::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BODY_BYTES: usize = 1 << 20;

@@ -12,6 +12,7 @@
 
 use std::{num::NonZeroU32, sync::Arc};
 
+use embergrid_types::{Error, NodeId, Result};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, PKCS_ED25519,
@@ -26,8 +27,6 @@ use rustls::{
     version::TLS13,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-
-use embergrid_types::{Error, NodeId, Result};
 
 /// A name in every certificate of a cluster, for dialling an address whose node is not known yet.
 pub(super) const ANY_NODE: &str = "node.embergrid.internal";

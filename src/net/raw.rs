@@ -39,8 +39,9 @@ impl<'de> Deserialize<'de> for Raw {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_types::codec;
+
+    use super::*;
 
     #[test]
     fn bytes_survive() {

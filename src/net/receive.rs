@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use embergrid_types::Error;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::{io::AsyncRead, task::JoinSet, time::timeout};
@@ -16,7 +17,6 @@ use super::{
     stream::{Messages, write},
 };
 use crate::telemetry::LaneMetrics;
-use embergrid_types::Error;
 
 /// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
 /// itself, and the copy of a partition is a long stream.

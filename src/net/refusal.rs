@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use quinn::{ConnectionError, TransportErrorCode, VarInt};
-
 use embergrid_types::NodeId;
+use quinn::{ConnectionError, TransportErrorCode, VarInt};
 
 /// The TLS alert `unknown_ca`. It means that the peer's CA was derived from another secret.
 const UNKNOWN_CA: u8 = 48;

@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
+use embergrid_types::NodeId;
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::{
@@ -21,7 +22,6 @@ use super::{
     tcp::{self, Slot},
     write::write_outbox,
 };
-use embergrid_types::NodeId;
 
 /// An attempt older than this restarts when the peer shows signs of life. QUIC retransmits handshake packets
 /// with exponential backoff, so an attempt that began before the peer was up would be slow to notice it.

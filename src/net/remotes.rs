@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
+use embergrid_types::NodeId;
 use parking_lot::RwLock;
 use tokio::task::AbortHandle;
 
 use super::{lane::Lane, remote::Remote, shared::Shared};
-use embergrid_types::NodeId;
 
 /// The maximum number of non-members that are dialled. All of them know the secret.
 const MAX_UNLISTED: usize = 64;

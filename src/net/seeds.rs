@@ -2,6 +2,8 @@
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
+use embergrid_types::NodeId;
+
 use super::{
     Net,
     dial::{REDIAL, close_with},
@@ -10,7 +12,6 @@ use super::{
     resolve::resolve,
     shared::Shared,
 };
-use embergrid_types::NodeId;
 
 /// The interval of lookups while all nodes of a seed are connected.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, future::Future, net::SocketAddr, sync::Arc};
 
+use embergrid_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::{
@@ -19,7 +20,6 @@ use super::{
     remotes::Remotes,
 };
 use crate::telemetry::{LaneMetrics, Metrics};
-use embergrid_types::NodeId;
 
 /// A connected peer.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,14 +11,14 @@ use axum::{
     http::{HeaderMap, header::AUTHORIZATION, request::Parts},
     response::Response,
 };
+use embergrid_client::wire::DESCRIPTORS;
+use embergrid_node::budget::{Reservation, Tenant};
+use embergrid_service::{Caller, Service};
+use embergrid_types::{AccessToken, Class, Error, Result};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 
 use super::{connections::Connection, http};
-use embergrid_base::types::{AccessToken, Class, Error, Result};
-use embergrid_client::wire::DESCRIPTORS;
-use embergrid_node::budget::{Reservation, Tenant};
-use embergrid_service::{Caller, Service};
 
 /// The names of all gRPC methods, as `Admin/Call`.
 static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {

@@ -11,9 +11,9 @@ use axum::http::{
     header::{HOST, ORIGIN},
     uri::{Authority, Scheme},
 };
+use embergrid_types::{Class, Error, Result};
 
 use super::{console, http::is_grpc};
-use embergrid_base::types::{Class, Error, Result};
 
 /// The header in which a browser reports the relation of the requesting page to the server. `none` means that
 /// the user typed the address.

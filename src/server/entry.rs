@@ -18,6 +18,13 @@ use axum::{
     http::Version,
     response::Response,
 };
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_node::{
+    budget::{Budget, Reservation, Tenant},
+    runtime::Clock,
+};
+use embergrid_service::stream::fault;
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::sync::oneshot;
 use tonic::codegen::Service;
@@ -32,12 +39,6 @@ use super::{
     receive::Receiving,
     send::ResponseBody,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_node::{
-    budget::{Budget, Owner, Reservation, Tenant},
-    runtime::Clock,
-};
-use embergrid_service::stream::fault;
 
 /// Exempt from the body limits: a session may be idle indefinitely, and reserves memory for each frame
 /// itself.
@@ -106,7 +107,7 @@ impl Admission {
         let is_grpc = http::is_grpc(request.headers());
         let version = request.version();
         let mut active = request.extensions().get::<Connection>().map(Connection::begin);
-        let memory = Arc::new(self.budget.reservation(Owner::Requests, Tenant::ANONYMOUS));
+        let memory = Arc::new(self.budget.reservation(MemoryOwner::Requests, Tenant::ANONYMOUS));
         let answered = match self.check(&request, active.as_mut()) {
             Ok(()) => self.answer(request, &memory).await,
             Err(error) => Err(error),

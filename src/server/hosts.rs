@@ -3,7 +3,6 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::uri::Authority;
-
 use embergrid_node::runtime::Grid;
 
 /// Suffixes outside public DNS, which an attacker cannot register: private networks, mDNS, Kubernetes.
@@ -64,8 +63,9 @@ fn is_private(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_node::runtime::{Node, Options};
+
+    use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_name_that_a_stranger_may_own_is_no_name_of_a_node() {

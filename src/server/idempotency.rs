@@ -1,9 +1,8 @@
 //! Idempotency keys, which are headers in HTTP and in gRPC.
 
 use axum::http::{HeaderMap, HeaderValue};
-
-use embergrid_base::types::Result;
 use embergrid_service::{Caller, IdempotencyKey};
+use embergrid_types::Result;
 
 /// The key of a request, if it has one.
 pub(crate) fn key(caller: &Caller, headers: &HeaderMap) -> Result<Option<IdempotencyKey>> {

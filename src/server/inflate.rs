@@ -3,11 +3,10 @@
 use std::{io::Read, sync::Arc};
 
 use bytes::Bytes;
-use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-
-use embergrid_base::types::{Error, Result};
 use embergrid_node::budget::Reservation;
 use embergrid_service::offload::offload;
+use embergrid_types::{Error, Result};
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 /// The highest compression ratio of DEFLATE.
 const MAX_RATIO: usize = 1_032;

@@ -30,12 +30,14 @@ mod tls;
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{Router, middleware::map_request_with_state};
+use embergrid_node::runtime::{Grid, Lanes};
+use embergrid_service::{Limits, Options, Service, connectors::ConnectorHost};
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
+pub use tls::TlsOptions;
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Server as Transport;
-
-pub use tls::TlsOptions;
 
 use self::{
     authentication::Authenticator,
@@ -45,9 +47,6 @@ use self::{
     hosts::Hosts,
     tls::Tls,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_node::runtime::{Grid, Lanes};
-use embergrid_service::{Limits, Options, Service, connectors::ConnectorHost};
 
 /// HTTP/2 flow control: the bytes that a client may send ahead on one stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;

@@ -3,15 +3,14 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use futures_util::stream::unfold;
-use tokio::{sync::oneshot, time::timeout};
-use tokio_stream::StreamExt;
-
-use embergrid_base::types::{Error, Result};
 use embergrid_node::{
     budget::{FREE_BYTES, Reservation},
     runtime::Clock,
 };
+use embergrid_types::{Error, Result};
+use futures_util::stream::unfold;
+use tokio::{sync::oneshot, time::timeout};
+use tokio_stream::StreamExt;
 
 /// The maximum pause between two chunks of a body.
 const PAUSE_US: u64 = 10_000_000;

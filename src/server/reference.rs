@@ -3,17 +3,15 @@
 use std::fmt::Write as _;
 
 use axum::response::IntoResponse;
+use embergrid_base::row::{MAX_COLUMNS, MAX_ROW_BYTES};
+use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
+use embergrid_definitions::expr::MAX_ROW_STEPS;
+use embergrid_net::telemetry::{Metrics, Outcome};
+use embergrid_node::sandbox;
+use embergrid_types::{Class, Error, MAX_DOCUMENT_BYTES, MAX_KEY_BYTES};
 use expect_test::expect_file;
 
 use super::http::{MAX_BATCH_ROWS, Refusal, table};
-use embergrid_base::{
-    row::{MAX_COLUMNS, MAX_ROW_BYTES},
-    types::{Class, Error, MAX_DOCUMENT_BYTES, MAX_KEY_BYTES},
-};
-use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
-use embergrid_core::{catalog, expr::MAX_ROW_STEPS};
-use embergrid_net::telemetry::{Metrics, Outcome};
-use embergrid_node::sandbox;
 
 const HTTP: &str = "\
 # HTTP
@@ -109,32 +107,35 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),
         (
             "bytes that the rolling features of a map may keep of one entity",
-            embergrid_core::rolling::MAX_WINDOW_STATE_BYTES,
+            embergrid_definitions::rolling::MAX_WINDOW_STATE_BYTES,
         ),
         ("`keep` of a map with rolling features", embergrid_base::row::rolling_file::MAX_KEEP as usize),
         ("rows or keys of a batch over HTTP", MAX_BATCH_ROWS),
         ("rows or keys of a batch over unary gRPC", super::grpc::MAX_BATCH_ELEMENTS),
-        ("maps", catalog::MAX_MAPS),
-        ("models", catalog::MAX_MODELS),
-        ("versions of a model", catalog::MAX_MODEL_VERSIONS),
-        ("aliases of a model", catalog::MAX_ALIASES),
+        ("maps", embergrid_catalog::MAX_MAPS),
+        ("models", embergrid_catalog::MAX_MODELS),
+        ("versions of a model", embergrid_catalog::MAX_MODEL_VERSIONS),
+        ("aliases of a model", embergrid_catalog::MAX_ALIASES),
         ("bytes of a text that a model tokenizes", embergrid_engine::Limits::default().text),
         ("`max_tokens` of a model", processing::MAX_TOKENS),
         ("bytes of a tokenizer's file", processing::MAX_TOKENIZER_BYTES),
         ("pixels of an image that a model decodes", processing::MAX_PIXELS),
         ("pixels along one of its sides", processing::MAX_SIDE),
-        ("bindings of a map", catalog::MAX_BINDINGS_OF_A_MAP),
+        ("bindings of a map", embergrid_catalog::MAX_BINDINGS_OF_A_MAP),
         ("rules of a binding", embergrid_api::resource::decision::MAX_RULES),
         ("reasons of a row", embergrid_api::resource::reasons::MAX_REASONS),
-        ("revisions of a binding that are kept although no row names them", catalog::RECENT_REVISIONS),
-        ("bytes of those, over all bindings of a map", catalog::RECENT_REVISION_BYTES),
+        (
+            "revisions of a binding that are kept although no row names them",
+            embergrid_catalog::RECENT_REVISIONS,
+        ),
+        ("bytes of those, over all bindings of a map", embergrid_catalog::RECENT_REVISION_BYTES),
         (
             "bytes of all past revisions of a map; beyond, a new one needs `--force`, which forgets the oldest",
-            catalog::MAX_REVISION_LOG_BYTES,
+            embergrid_catalog::MAX_REVISION_LOG_BYTES,
         ),
         ("steps of a rollout", embergrid_api::resource::rollout::MAX_STEPS),
-        ("versions of all entry processors", catalog::MAX_PROCESSOR_VERSIONS),
-        ("bytes of all their modules", catalog::MAX_PROCESSOR_BYTES),
+        ("versions of all entry processors", embergrid_catalog::MAX_PROCESSOR_VERSIONS),
+        ("bytes of all their modules", embergrid_catalog::MAX_PROCESSOR_BYTES),
         ("bytes of one module", embergrid_api::resource::processor::MAX_MODULE_BYTES),
         (
             "bytes of a processor's argument, and of its value",
@@ -143,17 +144,17 @@ fn limits() -> Vec<(&'static str, usize)> {
         ("fuel of one call of a processor, about one unit for each instruction", sandbox::MAX_FUEL as usize),
         ("bytes of a processor's memory", sandbox::MAX_MEMORY_BYTES),
         ("scores that one call of a processor asks for", sandbox::MAX_SCORES),
-        ("bytes of a job's condition, SQL update or argument", catalog::MAX_CONDITION_BYTES),
+        ("bytes of a job's condition, SQL update or argument", embergrid_catalog::MAX_CONDITION_BYTES),
         (
             "unfinished jobs other than erasures; backtests and verifications count apart",
-            catalog::MAX_RUNNING_JOBS,
+            embergrid_catalog::MAX_RUNNING_JOBS,
         ),
-        ("unfinished erasures of a map", catalog::MAX_JOBS),
-        ("users", catalog::MAX_USERS),
-        ("grants of a user", catalog::MAX_GRANTS),
-        ("nodes", catalog::MAX_NODES),
+        ("unfinished erasures of a map", embergrid_catalog::MAX_JOBS),
+        ("users", embergrid_catalog::MAX_USERS),
+        ("grants of a user", embergrid_catalog::MAX_GRANTS),
+        ("nodes", embergrid_catalog::MAX_NODES),
         ("bytes of a manifest, or of all documents of one apply", MAX_DOCUMENT_BYTES),
-        ("resources of one apply", catalog::MAX_APPLIED_RESOURCES),
+        ("resources of one apply", embergrid_catalog::MAX_APPLIED_RESOURCES),
         ("unanswered writes of one SDK connection; further ones wait", MAX_OUTSTANDING as usize),
     ]
 }

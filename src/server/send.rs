@@ -12,11 +12,11 @@ use axum::{
     body::{Body, Bytes, HttpBody},
     http::Version,
 };
+use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
 use futures_util::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 
 use super::connections::{ActiveRequest, Gate, Unsent};
-use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
 
 /// Shorter chunks are counted only together with later ones.
 const SHORT_BYTES: usize = 2 << 10;

@@ -3,6 +3,10 @@
 use std::future::Future;
 
 use axum::{Router, extract::State, http::HeaderMap, response::Response, routing::get};
+use embergrid_client::wire::NOT_EXECUTED;
+use embergrid_node::budget::Budget;
+use embergrid_service::Limits;
+use embergrid_types::Error;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -17,10 +21,6 @@ use super::{
     tls::Tls,
     transport,
 };
-use embergrid_base::types::Error;
-use embergrid_client::wire::NOT_EXECUTED;
-use embergrid_node::budget::Budget;
-use embergrid_service::Limits;
 
 const REASON: &str = "the node has not joined its cluster yet";
 const HINT: &str = "start the other nodes, and check their seeds and peer ports; if most are gone for good, see `embergrid cluster force-new --help`";

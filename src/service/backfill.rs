@@ -1,10 +1,11 @@
 //! What an apply means for the stored rows of a map: backfills of added features, and conversions between the
 //! two kinds of map.
 
-use super::{access::Caller, service::Service, size, trial};
 use embergrid_api::resource::{Spec, map::MapSpec};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{Catalog, ChangeSet};
+use embergrid_catalog::{Catalog, ChangeSet};
+use embergrid_types::{Error, Result};
+
+use super::{access::Caller, service::Service, size, trial};
 
 impl Service {
     /// Makes the set start a backfill in every map to which it adds rolling features.

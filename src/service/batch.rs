@@ -3,6 +3,18 @@
 
 use std::{collections::VecDeque, mem, sync::Arc};
 
+use embergrid_api::resource::decision::FALLBACK_SUFFIX;
+use embergrid_base::{
+    load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
+    row::{Found, KeyLookup, RowRef},
+};
+use embergrid_catalog::Action;
+use embergrid_client::wire::v1::op::Verb;
+use embergrid_core::partition::{MapView, Outcome};
+use embergrid_definitions::expr;
+use embergrid_node::budget::Reservation;
+use embergrid_types::{Error, ErrorDetail, Key, Result};
+
 use super::{
     access::Caller,
     batch_results::ResultMemory,
@@ -11,19 +23,6 @@ use super::{
     query::complete_key,
     service::Service,
 };
-use embergrid_api::resource::decision::FALLBACK_SUFFIX;
-use embergrid_base::{
-    load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
-    row::{Found, KeyLookup, RowRef},
-    types::{Error, ErrorDetail, Key, Result},
-};
-use embergrid_client::wire::v1::op::Verb;
-use embergrid_core::{
-    catalog::Action,
-    expr,
-    partition::{MapView, Outcome},
-};
-use embergrid_node::budget::Reservation;
 
 /// A batch with more malformed elements is refused entirely: building an error costs more than storing a row.
 const MAX_MALFORMED: usize = 1_000;

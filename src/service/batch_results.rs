@@ -1,13 +1,13 @@
 //! The memory of a batch's results. A key of a few bytes may be answered with a row of a megabyte.
 
-use super::{Caller, Done, Service};
-use embergrid_base::{
-    row::MAX_ROW_BYTES,
-    types::{Class, Error, Result},
-};
+use embergrid_base::row::MAX_ROW_BYTES;
+use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::store::Record;
-use embergrid_node::budget::{Owner, Reservation};
+use embergrid_node::budget::Reservation;
+use embergrid_types::{Class, Error, Result};
+
+use super::{Caller, Done, Service};
 
 /// The results of one window take about this fraction (1/n) of the share of requests.
 const WINDOW_PART: usize = 10;
@@ -25,7 +25,7 @@ pub(crate) struct ResultMemory {
 
 impl ResultMemory {
     pub(crate) fn new(service: &Service, caller: &Caller) -> Self {
-        let window_bytes = service.grid.budget().ceiling(Owner::Requests) / WINDOW_PART;
+        let window_bytes = service.grid.budget().ceiling(MemoryOwner::Requests) / WINDOW_PART;
         ResultMemory {
             reservation: service.request_memory(caller),
             bytes: 0,

@@ -4,9 +4,8 @@
 //! costs CPU time, so a session polls only while its frames do arrive within the limit. Other tasks of the
 //! thread run meanwhile.
 
-use tokio::task::{JoinHandle, yield_now};
-
 use embergrid_node::runtime::Clock;
+use tokio::task::{JoinHandle, yield_now};
 
 /// The least and the most short waits in a row that polling requires.
 const MIN_STREAK: u32 = 2;

@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt, stream::BoxStream};
-
-use crate::{Caller, Context, Handle, Query, RowForm, Service, rows};
 use embergrid_api::{
     admin::{Drift, SetDriftReference},
     report::drift::{DriftReference, DriftReport},
 };
-use embergrid_base::{
-    row::Parameters,
-    types::{Error, Result},
-};
+use embergrid_base::row::Parameters;
 use embergrid_client::wire::v1::{KeyedRow, keyed_row::Row};
-use embergrid_core::{expr, partition::MapView, store::Record};
+use embergrid_core::{partition::MapView, store::Record};
+use embergrid_definitions::expr;
 use embergrid_node::runtime::DriftSubject;
+use embergrid_types::{Error, Result};
+use futures_util::{StreamExt, stream::BoxStream};
+
+use crate::{Caller, Context, Handle, Query, RowForm, Service, rows};
 
 impl Handle<Drift> for Service {
     async fn handle(&self, cx: &mut Context, request: Drift) -> Result<DriftReport> {

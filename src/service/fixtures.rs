@@ -1,10 +1,9 @@
 //! Fixtures for the unit tests of this crate.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::{
-    catalog::{Catalog, Command, Founding, MapFile, Node},
-    partition::View,
-};
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::{Catalog, Command, Founding, Node};
+use embergrid_core::partition::View;
+use embergrid_types::NodeId;
 
 /// The view of a cluster of one node that has these maps.
 pub(crate) fn view_of(maps: &[MapFile]) -> View {

@@ -3,6 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::parse_entity;
+use embergrid_catalog::Action;
+use embergrid_core::{
+    partition::{JobWork, MapView, WorkReply},
+    store::Record,
+};
+use embergrid_definitions::rolling::WindowState;
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name};
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
@@ -12,18 +22,6 @@ use super::{
     gather::{self, PartitionRequest, Parts, gather},
     scan::PartitionScan,
 };
-use embergrid_base::{
-    row::parse_entity,
-    types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
-};
-use embergrid_core::{
-    catalog::Action,
-    partition::{JobWork, MapView, WorkReply},
-    rolling::WindowState,
-    store::Record,
-};
-use embergrid_net::Net;
-use embergrid_node::runtime::Grid;
 
 /// The entities that one entry forgets.
 const BATCH: usize = 256;

@@ -2,15 +2,15 @@
 
 use std::{any::Any, future::Future, time::Duration};
 
+use embergrid_control::task_error;
+use embergrid_net::{Call, Lane, Net};
+use embergrid_node::runtime::{FanOut, Grid};
+use embergrid_types::{CatalogVersion, NodeId, PartitionId, Result};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::task::JoinSet;
 
 use super::peers::CALL_TIMEOUT;
-use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
-use embergrid_control::task_error;
-use embergrid_net::{Call, Lane, Net};
-use embergrid_node::runtime::{FanOut, Grid};
 
 /// Time limit for the retries of one partition; then the request fails.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);

@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use embergrid_catalog::{Candidate, Catalog, Command, GuardCounts, GuardVerdict, Response};
+use embergrid_net::{Call, Net};
+use embergrid_node::runtime::Grid;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Actor, Audit, Record};
-use embergrid_core::catalog::{Candidate, Catalog, Command, GuardCounts, GuardVerdict, Response};
-use embergrid_net::{Call, Net};
-use embergrid_node::runtime::Grid;
 
 /// Steps are judged at this interval, or at that of a shorter hold.
 const INTERVAL: Duration = Duration::from_secs(10);

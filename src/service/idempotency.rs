@@ -4,16 +4,18 @@
 //! Partitions deduplicate by session and number. A key alone is a session for each row, with one request. A
 //! numbered key is a session for all rows, whose client counts its writes and acknowledges their answers.
 
+use embergrid_base::{
+    row,
+    row::{RowRef, Scalar},
+};
+use embergrid_catalog::UserId;
+use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_core::partition::MapView;
+use embergrid_types::{Digest, Error, Fingerprint, Key, KeyUser, RequestId, Result, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::access::Caller;
-use embergrid_base::{
-    row::{self, RowRef, Scalar},
-    types::{Digest, Error, Fingerprint, Key, KeyUser, RequestId, Result, SessionId, Timestamp},
-};
-use embergrid_client::wire::v1::{self, op::Verb};
-use embergrid_core::{catalog::UserId, partition::MapView};
 
 const MAX_KEY_BYTES: usize = 255;
 /// Leaves numbers for the rows of any batch.

@@ -1,13 +1,14 @@
 //! The exact counts of a paused update job. The catalog has only those of its finished partitions.
 
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{Job, JobTally};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{JobId, PartitionId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::gather::{self, PartitionRequest, Parts, gather};
-use embergrid_base::types::{JobId, PartitionId};
-use embergrid_core::catalog::{Job, JobState, JobTally};
-use embergrid_net::Net;
-use embergrid_node::runtime::Grid;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct TallyOf(JobId);

@@ -2,12 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
-
-use embergrid_base::types::{MapId, NodeId, Result};
 use embergrid_net::{Call, Net, telemetry::MapUsage};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{MapId, NodeId, Result};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 /// Timeout for another node. A status leaves out what is missing then: it is needed most while something is
 /// wrong.

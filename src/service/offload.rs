@@ -2,10 +2,9 @@
 
 use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 
-use tokio::{sync::Semaphore, task::spawn_blocking};
-
-use embergrid_base::types::Result;
 use embergrid_control::task_error;
+use embergrid_types::Result;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 /// A message up to this length is not worth a thread switch.
 pub(crate) const INLINE_BYTES: usize = 32 << 10;
@@ -73,8 +72,9 @@ async fn run_blocking(
 mod tests {
     use std::thread;
 
+    use embergrid_types::{Class, Error};
+
     use super::*;
-    use embergrid_base::types::{Class, Error};
 
     #[tokio::test]
     async fn only_long_messages_leave_the_thread() {

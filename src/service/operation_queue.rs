@@ -7,9 +7,10 @@
 
 use std::cmp::Reverse;
 
-use embergrid_base::{topology::partition_of_packed, types::MapId};
+use embergrid_base::topology::partition_of_packed;
 use embergrid_client::wire::{Element, Elements, OpRef};
 use embergrid_core::partition::{MapView, View};
+use embergrid_types::MapId;
 
 /// The number of operations that are sorted at a time. It bounds that work, and how many others can overtake
 /// an operation.
@@ -99,12 +100,13 @@ impl OperationQueue {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use embergrid_api::resource::map::MapSpec;
+    use embergrid_base::topology::partition_of;
+    use embergrid_client::wire::{Packed, v1};
+    use embergrid_types::Key;
 
     use super::*;
     use crate::fixtures::view_of;
-    use embergrid_api::resource::map::MapSpec;
-    use embergrid_base::{topology::partition_of, types::Key};
-    use embergrid_client::wire::{Packed, v1};
 
     const PARTITIONS: u16 = 31;
     const WITH_CONTEXT: u32 = 7;

@@ -2,9 +2,10 @@
 //!
 //! Everything behind that edge sees a text with literals: forwarding, jobs, idempotency and the audit log.
 
-use embergrid_base::{row::Parameters, types::Result};
+use embergrid_base::row::Parameters;
 use embergrid_client::wire::{decode_parameters, v1};
-use embergrid_core::expr;
+use embergrid_definitions::expr;
+use embergrid_types::Result;
 
 /// Binds the parameters of a protobuf request.
 ///

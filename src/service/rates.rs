@@ -3,19 +3,17 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
-
-use serde::{Deserialize, Serialize};
-
-use super::{Context, Handle, Service, peers::REPORT_TIMEOUT};
 use embergrid_api::{
     admin::GetRates,
     report::activity::{Rates, SecondOfTraffic},
 };
-use embergrid_base::types::{Error, Result, Timestamp};
-
 use embergrid_net::{Call, Net, on_beat, telemetry::Traffic};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{Context, Handle, Service, peers::REPORT_TIMEOUT};
 
 /// The number of seconds that a node keeps.
 const KEPT_SECONDS: usize = 300;

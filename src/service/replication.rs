@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use embergrid_core::{partition::Account, worker::Primaries};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::PartitionId;
 use serde::{Deserialize, Serialize};
 
 use super::gather::{self, PartitionRequest, Parts, gather};
-use embergrid_base::types::PartitionId;
-use embergrid_core::partition::Account;
-use embergrid_net::Net;
-use embergrid_node::runtime::{Grid, Primaries};
 
 /// Timeout for the primaries. A status leaves out what is missing then: it is needed most while something is
 /// wrong.

@@ -3,6 +3,17 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use embergrid_api::resource::decision::revision_of_rule;
+use embergrid_base::row::Schema;
+use embergrid_catalog::{Command, RevisionRef, SurplusRevision};
+use embergrid_core::{
+    filter::read_scanned,
+    partition::{Barrier, JobWork},
+    store::Record,
+};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{MapId, PartitionId, Result};
 use serde::{Deserialize, Serialize};
 use tokio::{task::yield_now, time::MissedTickBehavior};
 
@@ -11,19 +22,6 @@ use super::{
     pipeline::no_map,
     scan::PartitionScan,
 };
-use embergrid_api::resource::decision::revision_of_rule;
-use embergrid_base::{
-    row::Schema,
-    types::{MapId, PartitionId, Result},
-};
-use embergrid_core::{
-    catalog::{Command, RevisionRef, SurplusRevision},
-    filter::read_scanned,
-    partition::{Barrier, JobWork},
-    store::Record,
-};
-use embergrid_net::Net;
-use embergrid_node::runtime::Grid;
 
 /// Debounce: the changes of the catalog within this time share one sweep.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -7,20 +7,18 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use schemars::JsonSchema;
-use serde::{Serialize, Serializer};
-use serde_json::{Value, value::RawValue};
-
-use super::rows::{names, score_values};
-use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::{Error, Key, KeyRef, PartitionId, RemovalCause, Result, RowVersion},
-};
+use embergrid_base::row::{RowRef, Scalar};
 use embergrid_client::{self as client, Put, Row};
 use embergrid_core::{
     partition::{MapView, Outcome},
     store::Record,
 };
+use embergrid_types::{Error, Key, KeyRef, PartitionId, RemovalCause, Result, RowVersion};
+use schemars::JsonSchema;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, value::RawValue};
+
+use super::rows::{names, score_values};
 
 /// An object with `key`, `affinity` if the key has one, and the members of `T`.
 #[derive(Serialize, JsonSchema)]

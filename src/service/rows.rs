@@ -3,18 +3,16 @@
 use std::{borrow::Cow, collections::HashMap};
 
 use bytes::Bytes;
-
-pub use super::pipeline::{decisions, named_scores as score_values, record, stored, unscored};
-use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema, VectorRef},
-    types::{BindingId, Error, Key, KeyRef, Result, TimeUnit, Timestamp},
-};
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema, VectorRef};
 use embergrid_client::wire::v1::{self, key::Payload, row::Form, value::Kind};
 use embergrid_core::{
     feed::{EventKind, EventKinds},
     partition::MapView,
     store::{Lineage, Record},
 };
+use embergrid_types::{BindingId, Error, Key, KeyRef, Result, TimeUnit, Timestamp};
+
+pub use super::pipeline::{decisions, named_scores as score_values, record, stored, unscored};
 
 /// Decodes the key of a request.
 pub fn key(wire: Option<v1::Key>) -> Result<Key> {

@@ -6,19 +6,18 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use embergrid_catalog::Action;
+use embergrid_core::{filter::RowFilter, partition::MapView, store::Record, worker::RecentWrites};
+use embergrid_definitions::expr::StepBudget;
+use embergrid_net::{Call, Lane, Net};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::{
     Caller, Service, audit::detail, offload::always_offload, peers::REPORT_TIMEOUT, pipeline::no_map,
 };
-use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
-use embergrid_core::{
-    catalog::Action, expr::StepBudget, filter::RowFilter, partition::MapView, store::Record,
-    worker::RecentWrites,
-};
-use embergrid_net::{Call, Lane, Net};
-use embergrid_node::runtime::Grid;
 
 /// The most rows of a sample.
 const MAX_ROWS: usize = 1_000;

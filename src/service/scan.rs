@@ -1,8 +1,11 @@
 //! Partition scan: the rows of one partition that this node leads, shard by shard.
 
-use embergrid_base::types::{JoinId, MapId, PartitionId, Result};
-use embergrid_core::store::{Cursor, Record};
-use embergrid_node::runtime::{Grid, Primaries};
+use embergrid_core::{
+    store::{Cursor, Record},
+    worker::Primaries,
+};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{JoinId, MapId, PartitionId, Result};
 
 /// A scan in no order. Each replica cuts its rows into shards in its own way, so work that must continue at
 /// another one takes a [`ScanCursor`](embergrid_core::query::ScanCursor) instead.

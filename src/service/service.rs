@@ -2,6 +2,19 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use embergrid_base::row::parse_entity;
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+use embergrid_node::{
+    budget::{FREE_BYTES, Reservation},
+    runtime::Grid,
+};
+use embergrid_types::{Error, Key, Result, Timestamp};
+
 use super::{
     Limits,
     access::{Access, Caller},
@@ -10,19 +23,6 @@ use super::{
     query::{KeyScans, Scans},
     rates::RecentTraffic,
     throttle::Throttle,
-};
-use embergrid_base::{
-    row::parse_entity,
-    types::{Error, Key, Result, Timestamp},
-};
-use embergrid_client::wire::v1::{self, op::Verb};
-use embergrid_core::{
-    partition::{MapView, Outcome},
-    store::Record,
-};
-use embergrid_node::{
-    budget::{FREE_BYTES, Owner, Reservation},
-    runtime::Grid,
 };
 
 /// A handle to the service of one node. Clones share all state.
@@ -55,7 +55,7 @@ impl Service {
 
     /// An empty reservation for what a request of the caller decodes and computes.
     pub fn request_memory(&self, caller: &Caller) -> Reservation {
-        self.grid.budget().reservation(Owner::Requests, caller.tenant()).with_allowance(FREE_BYTES)
+        self.grid.budget().reservation(MemoryOwner::Requests, caller.tenant()).with_allowance(FREE_BYTES)
     }
 
     /// Refuses a read before its answer of about `bytes` is encoded, if unsent answers have filled their
@@ -64,7 +64,7 @@ impl Service {
         if bytes <= FREE_BYTES {
             Ok(())
         } else {
-            self.grid.budget().check(Owner::Answers, caller.tenant(), bytes)
+            self.grid.budget().check(MemoryOwner::Answers, caller.tenant(), bytes)
         }
     }
 

@@ -13,6 +13,13 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::{Action, supervisor::MemoryOwner};
+use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
+use embergrid_node::{
+    budget::{Budget, Disconnect, Reservation, Tenant},
+    runtime::{Grid, Queue},
+};
+use embergrid_types::{Error, Result, SessionId};
 use futures_util::{Stream, TryStreamExt, stream::BoxStream};
 use prost::DecodeError;
 
@@ -25,13 +32,6 @@ use crate::{
     statements::Statements,
     throttle::{BULK_IN_FLIGHT, MAX_COUNTED_LEN, PendingPermit, Throttle},
     turn::SessionTurns,
-};
-use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
-use embergrid_core::catalog::Action;
-use embergrid_node::{
-    budget::{Budget, Disconnect, Owner, Reservation, Tenant},
-    runtime::{Grid, Queue},
 };
 
 /// Timeout for the client's `hello`.
@@ -60,7 +60,7 @@ pub struct Reserver {
 impl Reserver {
     /// Fails if the budget lacks so many bytes.
     pub fn reserve(&self, bytes: usize) -> Result<Reservation> {
-        Ok(self.budget.reserve(Owner::Requests, self.tenant, bytes)?.revocable(self.disconnect.clone()))
+        Ok(self.budget.reserve(MemoryOwner::Requests, self.tenant, bytes)?.revocable(self.disconnect.clone()))
     }
 }
 

@@ -1,14 +1,14 @@
 //! The size of a map, from the counters of its primaries.
 
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{MapId, PartitionId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
     gather::{self, PartitionRequest, Parts, gather},
     pipeline::no_map,
 };
-use embergrid_base::types::{MapId, PartitionId, Result};
-use embergrid_net::Net;
-use embergrid_node::runtime::Grid;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Size(MapId);

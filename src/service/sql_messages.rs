@@ -1,13 +1,11 @@
 //! Statements and their results as protobuf, for the call `Sql` and for sessions.
 
 use bytes::Bytes;
+use embergrid_base::row::Column;
+use embergrid_client::wire::{decode_parameters, v1};
+use embergrid_types::{Result, shown_name};
 
 use crate::{RowLookup, SqlQuery, rows};
-use embergrid_base::{
-    row::Column,
-    types::{Result, shown_name},
-};
-use embergrid_client::wire::{decode_parameters, v1};
 
 /// Decodes a statement with its values.
 ///

@@ -2,6 +2,8 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -15,8 +17,6 @@ use crate::{
     rates::RecentTraffic,
     revision_sweep,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_node::runtime::Grid;
 
 /// The settings of a [`Service`].
 #[derive(Clone, Debug, Default)]

@@ -12,6 +12,12 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use embergrid_client::wire::{
+    Element, Elements, MAX_STATEMENT_BYTES,
+    v1::{self, reply::Answer},
+};
+use embergrid_node::budget::Reservation;
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, TryStreamExt};
 use prost::{DecodeError, Message};
 use tokio::{task::JoinSet, time::timeout};
@@ -22,12 +28,6 @@ use crate::{
     sql_messages::{self, first_reply},
     stream::fault,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::{
-    Element, Elements, MAX_STATEMENT_BYTES,
-    v1::{self, reply::Answer},
-};
-use embergrid_node::budget::Reservation;
 
 /// The time after which a statement is declined. A client cannot cancel one statement of a session, but it
 /// can drop a stream.

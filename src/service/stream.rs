@@ -2,12 +2,11 @@
 
 use std::panic::AssertUnwindSafe;
 
+use embergrid_types::{Error, Result};
 use futures_util::{
     Stream, StreamExt,
     stream::{BoxStream, unfold},
 };
-
-use embergrid_base::types::{Error, Result};
 
 /// Streams `messages` until `ended` completes with an error. Any error ends the stream. Messages are produced
 /// on demand, so at most one is buffered for a client that does not read.
@@ -46,10 +45,10 @@ mod tests {
         },
     };
 
+    use embergrid_types::Class;
     use futures_util::stream::{iter, repeat_with};
 
     use super::*;
-    use embergrid_base::types::Class;
 
     #[tokio::test]
     async fn a_stream_that_a_panic_cuts_short_does_not_pass_for_a_complete_one() {

@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Action, supervisor::MemoryOwner};
+use embergrid_core::{fan_in::Notice, feed::EventKinds, partition::MapView};
+use embergrid_definitions::expr::compiled_bytes;
+use embergrid_net::telemetry::Counter;
+use embergrid_node::{budget::Reservation, runtime::Subscription};
+use embergrid_types::Result;
 use futures_util::stream::{BoxStream, try_unfold};
 
 use crate::{Caller, Service, audit::detail, stream};
-use embergrid_base::types::Result;
-use embergrid_core::{
-    catalog::Action, expr::compiled_bytes, fan_in::Notice, feed::EventKinds, partition::MapView,
-};
-use embergrid_net::telemetry::Counter;
-use embergrid_node::{
-    budget::{Owner, Reservation},
-    runtime::Subscription,
-};
 
 /// The memory of a subscription without a condition: on each node, and for each partition.
 const NODE_BYTES: usize = 16 << 10;
@@ -78,7 +75,7 @@ impl Feed {
         caller.check("Grid/Subscribe", Action::Read(name))?;
         service.grid.check_not_cut_off()?;
         let _memory = service.grid.budget().reserve(
-            Owner::Subscriptions,
+            MemoryOwner::Subscriptions,
             caller.tenant(),
             footprint(service, condition),
         )?;

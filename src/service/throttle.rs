@@ -10,16 +10,16 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::binding::Mode;
+use embergrid_core::partition::MapView;
+use embergrid_node::{
+    budget::Tenant,
+    runtime::{Grid, Queue},
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Mutex as FifoLock, Semaphore, oneshot},
     time::timeout,
-};
-
-use embergrid_core::{binding::Mode, partition::MapView};
-use embergrid_node::{
-    budget::Tenant,
-    runtime::{Grid, Queue},
 };
 
 /// Longer frames and requests count as this long. So those of half the length are always bulk writes.

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_catalog::{Action, Catalog};
+use embergrid_client::wire::v1;
+use embergrid_types::{NodeId, Result};
 use futures_util::stream::{BoxStream, try_unfold};
 use tokio::sync::watch;
 
 use crate::{Caller, Service, stream};
-use embergrid_base::types::{NodeId, Result};
-use embergrid_client::wire::v1;
-use embergrid_core::catalog::{Action, Catalog};
 
 impl Service {
     /// Streams the topology until the caller's streams have to end. A slow reader gets the latest topology,
@@ -60,9 +60,10 @@ fn topology(catalog: &Catalog) -> v1::Topology {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Command, Founding, Node};
+    use embergrid_types::Incarnation;
+
     use super::*;
-    use embergrid_base::types::Incarnation;
-    use embergrid_core::catalog::{Command, Founding, Node};
 
     fn node(id: u64) -> Node {
         let address = |port: u16| format!("10.0.0.{id}:{port}");

@@ -3,6 +3,21 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_base::row::{
+    RowRef, Schema,
+    enrichment::{Enrichment, Lookup, Section, Windows},
+    rolling_file::{Feature, Rolling},
+};
+use embergrid_catalog::{Action, Catalog, Map};
+use embergrid_core::store::Record;
+use embergrid_definitions::{
+    enrich::{Enricher, MapShape},
+    expr::{Source, StepBudget},
+    rolling::Plan,
+};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, KeyKind, MapId, PartitionId, Result, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -12,23 +27,6 @@ use super::{
     scan::PartitionScan,
     turn::Turns,
 };
-use embergrid_base::{
-    row::{
-        RowRef, Schema,
-        enrichment::{Enrichment, Lookup, Section, Windows},
-        rolling_file::{Feature, Rolling},
-    },
-    types::{Error, Key, KeyKind, MapId, PartitionId, Result, SchemaId, Timestamp},
-};
-use embergrid_core::{
-    catalog::{Action, Catalog, Map},
-    enrich::{Enricher, MapShape},
-    expr::{Source, StepBudget},
-    rolling::Plan,
-    store::Record,
-};
-use embergrid_net::Net;
-use embergrid_node::runtime::Grid;
 
 /// The rows of each partition that are tried.
 const TRIED_ROWS: usize = 64;

@@ -7,12 +7,11 @@ use std::{
     task::{Context, Poll},
 };
 
+use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, yield_now},
 };
-
-use embergrid_core::expr::{StepBudget, TURN_STEPS};
 
 thread_local! {
     /// Held by the scan that is running on this thread, so that other tasks wait for only one scan at a time.

@@ -2,18 +2,20 @@
 
 use std::{io::Write, time::Duration};
 
-use embergrid_base::types::Class;
 use embergrid_client::{
     Client,
     wire::v1::{QueryRequest, SubscribeRequest, grid_client::GridClient},
 };
+use embergrid_types::Class;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use prost::Message;
 use serde_json::json;
 use tonic::{Status, transport::Channel};
 
-use crate::process::{Node, eventually};
-use crate::small_node::{Payload, SmallNode, module, note, send};
+use crate::{
+    process::{Node, eventually},
+    small_node::{Payload, SmallNode, module, note, send},
+};
 
 #[tokio::test]
 async fn the_unfinished_uploads_of_one_user_leave_room_for_another() {

@@ -2,11 +2,11 @@
 
 use std::{cell::Cell, fs};
 
+use embergrid_api::report::drift::DriftReport;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::process::{Ended, Node, eventually};
-use embergrid_api::report::drift::DriftReport;
 
 const MAP: &str = "format = 1
 [map.orders]

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use embergrid_core::rolling::Tag;
+use embergrid_definitions::rolling::Tag;
 use serde_json::{Value, json};
 
 use crate::{

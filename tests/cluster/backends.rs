@@ -72,7 +72,7 @@ async fn a_version_is_not_deployed_to_run_on_different_backends() {
 #[cfg(not(feature = "gpu"))]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_the_backend_refuses_a_deploy_and_never_falls_back() {
-    use embergrid_core::catalog::{BackendKind, Command, ModelVersion};
+    use embergrid_catalog::{BackendKind, Command, ModelVersion};
     let cluster = Cluster::found(1).await;
     let client = cluster.client(0).await;
     let grid = cluster.grid(0);

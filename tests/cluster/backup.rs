@@ -3,15 +3,15 @@
 use std::{fs, path::Path, time::Duration};
 
 use embergrid_api::resource::map::MapSpec;
-use embergrid_base::types::Class;
+use embergrid_catalog::Command;
 use embergrid_client::{
     BackupDirectory, BackupReader, BackupWriter, Client, Options, RestoreScope,
     admin::AbortRestore,
     wire::v1::{BackupPiece, RestoreRequest, admin_client::AdminClient},
 };
-use embergrid_core::catalog::Command;
 use embergrid_node::budget::Tenant;
 use embergrid_service::backup::Backup;
+use embergrid_types::Class;
 use serde_json::json;
 use tempfile::TempDir;
 

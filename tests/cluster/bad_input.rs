@@ -1,10 +1,8 @@
 //! What a client must not send: refused with a name and a hint, and nothing half-done.
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::{Builder, Scalar, Writer},
-    types::Class,
-};
+use embergrid_base::row::{Builder, Scalar, Writer};
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::{node, requests::json_of, scoring};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Key};
+use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_client::{
     Subscribe,
     wire::{
@@ -11,7 +11,9 @@ use embergrid_client::{
         v1::{self, grid_client::GridClient, op::Verb},
     },
 };
+use embergrid_node::budget::Tenant;
 use embergrid_service::Limits;
+use embergrid_types::{Class, Key};
 use tokio_stream::StreamExt;
 use tonic::Code;
 
@@ -19,7 +21,6 @@ use crate::{
     node,
     raw::{channel, packed, put, session, unpacked},
 };
-use embergrid_node::budget::{Owner, Tenant};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frame_past_the_limit_ends_the_session_and_nothing_else() {
@@ -260,7 +261,11 @@ async fn an_export_waits_while_others_hold_the_memory_for_its_longer_rows() {
     let mut rows = pages.message().await.unwrap().unwrap().rows.len();
 
     let others = budget
-        .reserve_accepted(Owner::Queries, Tenant::ANONYMOUS, budget.ceiling(Owner::Queries) - (4 << 20))
+        .reserve_accepted(
+            MemoryOwner::Queries,
+            Tenant::ANONYMOUS,
+            budget.ceiling(MemoryOwner::Queries) - (4 << 20),
+        )
         .unwrap();
     write(900_000).await;
     while let Ok(Some(page)) = tokio::time::timeout(Duration::from_millis(300), pages.next()).await {

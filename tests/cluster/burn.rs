@@ -3,9 +3,9 @@
 use std::{fs, path::Path};
 
 use bytes::Bytes;
-use embergrid_base::types::Class;
 use embergrid_client::{Client, Deployment, Map};
 use embergrid_engine::{Format, Model, Options, Tensor};
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::node;

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use embergrid_api::report::comparison::Baseline;
-use embergrid_base::{row::Scalar, types::Class};
+use embergrid_base::row::Scalar;
 use embergrid_client::{
     Client, Deployment, Map,
     admin::{Apply, Backtest, BacktestReport, Compare, Shadow, StartScoring},
 };
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::{

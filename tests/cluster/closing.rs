@@ -6,8 +6,8 @@ use std::{
     task::Poll,
 };
 
-use embergrid_base::types::Class;
 use embergrid_client::{Client, Options};
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::node::{self, PAYMENTS};

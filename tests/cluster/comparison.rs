@@ -9,9 +9,9 @@ use embergrid_api::{
     },
     report::comparison::{Baseline, Comparison},
 };
+use embergrid_catalog::{Command, Durability, GuardCounts, JobTask, NewJob};
 use embergrid_client::{Client, Result, Sql};
-use embergrid_core::catalog::{Command, GuardCounts, JobTask, NewJob};
-use embergrid_node::runtime::{Durability, Grid, Options};
+use embergrid_node::runtime::{Grid, Options};
 use serde_json::Value;
 
 use crate::{

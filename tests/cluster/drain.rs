@@ -2,10 +2,10 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use embergrid_base::types::{Incarnation, NodeId};
+use embergrid_catalog::{Command, NodeState};
 use embergrid_client::{Client, Map};
-use embergrid_core::catalog::{Command, NodeState};
 use embergrid_node::runtime::{Grid, Options, ReplicaCounts};
+use embergrid_types::{Incarnation, NodeId};
 use serde_json::{Value, json};
 
 use crate::{

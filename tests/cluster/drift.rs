@@ -1,9 +1,9 @@
 //! Drift on three nodes: summaries add up, one node exports them, and reference data survives.
 
 use embergrid_api::admin::{Drift, SetDriftReference};
-use embergrid_base::types::Class;
 use embergrid_client::{Client, Deployment};
 use embergrid_node::runtime::Grid;
+use embergrid_types::Class;
 
 use crate::{
     node,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_catalog::{Catalog, Durability};
 use embergrid_client::{EventKind, Map, Subscribe};
 use embergrid_control::Survivor;
-use embergrid_core::catalog::Catalog;
-use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
+use embergrid_node::runtime::{Options, ReplicaCounts};
 
 use crate::{
     nodes::{Cluster, options, soon},

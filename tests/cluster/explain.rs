@@ -1,9 +1,12 @@
 //! Explanations of stored rows at every node of a cluster, also after the binding has changed.
 
 use embergrid_api::report::explanation::Explanation;
-use embergrid_base::types::Class;
-use embergrid_client::{Client, Deployment, Map, admin::BindingRevisions, admin::StartScoring};
-use embergrid_core::catalog::RECENT_REVISIONS;
+use embergrid_catalog::RECENT_REVISIONS;
+use embergrid_client::{
+    Client, Deployment, Map,
+    admin::{BindingRevisions, StartScoring},
+};
+use embergrid_types::Class;
 use serde_json::json;
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Several nodes: what is acknowledged survives one of them.
 
-use embergrid_base::types::Key;
 use embergrid_client::Client;
+use embergrid_types::Key;
 use serde_json::{Value, json};
 
 use crate::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::{Key, PartitionId};
+use embergrid_catalog::{Health, supervisor::MemoryOwner};
 use embergrid_client::{
     Client,
     report::status::{PartitionStatus, ReplicaStatus},
@@ -15,7 +15,8 @@ use embergrid_client::{
         v1::{self, grid_client::GridClient, key::Payload, reply::Answer},
     },
 };
-use embergrid_core::catalog::Health;
+use embergrid_node::budget::Tenant;
+use embergrid_types::{Key, PartitionId};
 use serde_json::{Value, json};
 use tonic::{Code, transport::Channel};
 
@@ -26,7 +27,6 @@ use crate::{
     requests::json_of,
     scoring::{model, patients, text},
 };
-use embergrid_node::budget::{Owner, Tenant};
 
 const ROWS: i64 = 60;
 
@@ -494,15 +494,17 @@ async fn a_primary_reserves_the_long_rows_that_it_copies_for_another_node() {
     let key = (0..10_000)
         .map(|number| format!("k{number}"))
         .find(|key| {
-            primary.is_here(
-                primary.partition_of(&Key::new(embergrid_base::types::KeyRef::Str(key), None).unwrap()),
-            )
+            primary.is_here(primary.partition_of(&Key::new(embergrid_types::KeyRef::Str(key), None).unwrap()))
         })
         .unwrap();
     map.set_raw(key.as_str(), vec![0; 100_000].into()).await.unwrap();
     let budget = primary.budget();
     let others = budget
-        .reserve_accepted(Owner::Requests, Tenant::ANONYMOUS, budget.ceiling(Owner::Requests) - 50_000)
+        .reserve_accepted(
+            MemoryOwner::Requests,
+            Tenant::ANONYMOUS,
+            budget.ceiling(MemoryOwner::Requests) - 50_000,
+        )
         .unwrap();
     let statuses = async || {
         let address = &cluster.nodes[0].address;

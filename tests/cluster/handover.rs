@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Key, KeyKind, MapId, RequestId, Result, SessionId};
-use embergrid_core::catalog::{Command, MapFile};
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::Command;
 use embergrid_core::partition::{Op, Origin, Outcome, PutMode, Request};
 use embergrid_node::runtime::{Grid, Options};
+use embergrid_types::{Class, Key, KeyKind, MapId, RequestId, Result, SessionId};
 use tokio::task::JoinSet;
 
 use crate::nodes::{Cluster, options, soon};

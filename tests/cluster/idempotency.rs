@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::{Class, RowVersion};
+use embergrid_catalog::Durability;
 use embergrid_client::Map;
-use embergrid_node::runtime::{Durability, Options};
+use embergrid_node::runtime::Options;
+use embergrid_types::{Class, RowVersion};
 use serde_json::{Value, json};
 
 use crate::{

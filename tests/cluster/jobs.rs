@@ -9,13 +9,12 @@ use std::{
     time::Duration,
 };
 
-use embergrid_base::types::{Class, RowVersion};
 use embergrid_client::{
-    Sql,
+    Client, EventKind, Map, Row, Sql, Subscribe,
     admin::{CancelJob, PauseJob, ResumeJob},
     report::job::{Job, JobState},
-    {Client, EventKind, Map, Row, Subscribe},
 };
+use embergrid_types::{Class, RowVersion};
 use serde_json::{Value, json};
 
 use crate::{
@@ -252,9 +251,7 @@ async fn a_job_rests_and_goes_on_and_scores_every_row_once() {
                 continue;
             }
             assert_eq!(event.kind, EventKind::Updated);
-            let embergrid_base::types::KeyRef::I64(id) = event.key.as_ref().unwrap().payload() else {
-                panic!()
-            };
+            let embergrid_types::KeyRef::I64(id) = event.key.as_ref().unwrap().payload() else { panic!() };
             *scored.entry(id).or_default() += 1;
         }
         // A second one would come before this.

@@ -1,12 +1,12 @@
 //! A job over several nodes, one of which is killed while it runs: every row is scored all the same, and
 //! counted once.
 
-use embergrid_base::types::{JobId, Key};
 use embergrid_client::{
+    Client, Map,
     report::job::{Job, JobState},
-    {Client, Map},
 };
 use embergrid_node::runtime::Grid;
+use embergrid_types::{JobId, Key};
 use serde_json::Value;
 
 use crate::{

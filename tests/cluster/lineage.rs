@@ -1,7 +1,7 @@
 //! Lineage and the reasons of null scores, at every node of a cluster; subscriptions to some kinds of events.
 
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{Cause, EventKind, Subscribe, Subscription};
+use embergrid_types::{Class, Key};
 use serde_json::json;
 
 use crate::{

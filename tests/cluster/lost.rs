@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{BackupDirectory, Client, Options, admin::ResetLost};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Class, Key};
 use serde_json::{Value, json};
 
 use crate::{
@@ -22,7 +22,7 @@ fn lost(grid: &Grid) -> usize {
 async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     let alone = embergrid_node::runtime::Options {
         backup_count: 0,
-        durability: embergrid_node::runtime::Durability::Off,
+        durability: embergrid_catalog::Durability::Off,
         ..options()
     };
     let mut cluster = Cluster::found_with(3, alone).await;

@@ -1,10 +1,8 @@
 //! Deployed models: predictions, next versions, removal.
 
-use embergrid_base::{
-    row::Builder,
-    types::{Class, SchemaId},
-};
+use embergrid_base::row::Builder;
 use embergrid_client::{BackupDirectory, Deployment, Scalar, Schema, Values};
+use embergrid_types::{Class, SchemaId};
 use serde_json::Value;
 
 use crate::{

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use embergrid_base::types::Class;
 use embergrid_client::{Client, EventKind, Options, Subscribe};
 use embergrid_server::Server;
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::{node, proxy::Proxy};
@@ -69,7 +69,7 @@ async fn a_subscription_goes_on_after_its_connection_broke() {
         }
     }
     keys.sort();
-    assert_eq!(keys, (0..50).map(embergrid_base::types::Key::from).collect::<Vec<_>>());
+    assert_eq!(keys, (0..50).map(embergrid_types::Key::from).collect::<Vec<_>>());
     node.stop().await;
 }
 

@@ -1,6 +1,5 @@
 //! Parameters of conditions and updates: on each interface, a value is only a value.
 
-use embergrid_base::types::Key;
 use embergrid_client::{
     Class, Map, Parameters, Sql, Subscribe,
     wire::{
@@ -8,6 +7,7 @@ use embergrid_client::{
         v1::{self, grid_client::GridClient, op::Verb, reply::Answer},
     },
 };
+use embergrid_types::Key;
 use serde_json::{Value, json};
 
 use crate::{

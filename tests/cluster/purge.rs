@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::CatalogVersion;
+use embergrid_catalog::{Command, Durability};
 use embergrid_client::{EventKind, Subscribe};
-use embergrid_core::catalog::Command;
-use embergrid_node::runtime::{Durability, Options, PurgeCause};
+use embergrid_node::runtime::{Options, PurgeCause};
+use embergrid_types::CatalogVersion;
 
 use crate::{
     durability::token,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{Class, Error};
 use embergrid_client::{Client, Deployment, Sql, Statement};
 use embergrid_node::runtime::Options;
+use embergrid_types::{Class, Error};
 use serde_json::{Value, json};
 
 use crate::{

@@ -1,7 +1,6 @@
 //! A session without the SDK: what goes to which node is up to the test.
 
 use bytes::Bytes;
-use embergrid_base::types::Key;
 use embergrid_client::{
     AccessToken,
     wire::{
@@ -9,6 +8,7 @@ use embergrid_client::{
         v1::{self, grid_client::GridClient, op::Verb},
     },
 };
+use embergrid_types::Key;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming, transport::Channel};

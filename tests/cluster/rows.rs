@@ -1,7 +1,7 @@
 //! The SDK's verbs against a node.
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Key, KeyRef, RowVersion};
+use embergrid_types::{Class, Key, KeyRef, RowVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::node;

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{Client, Deployment, EventKind, Map, Subscribe};
+use embergrid_types::{Class, Key};
 use serde_json::{Value, json};
 
 use crate::{node, requests::request};

@@ -9,9 +9,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::Key;
 use embergrid_client::{Client, EventKind, Map, Options, Subscribe, wire::v1};
 use embergrid_node::runtime::Grid;
+use embergrid_types::Key;
 use serde_json::{Value, json};
 use tonic::Code;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::Class;
 use embergrid_client::Client;
 use embergrid_node::runtime::{Grid, Options};
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use crate::{

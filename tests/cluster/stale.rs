@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use embergrid_catalog::{Catalog, Configuration, Durability};
 use embergrid_client::admin::{DrainNode, ForgetNode, Keep, Resolve};
-use embergrid_core::catalog::{Catalog, Configuration, Durability};
 use embergrid_node::runtime::{Node, Options};
 
 use crate::{

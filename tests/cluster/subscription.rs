@@ -1,7 +1,7 @@
 //! Subscriptions over the SDK.
 
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{Event, EventKind, Subscribe, Subscription};
+use embergrid_types::{Class, Key};
 use serde_json::json;
 
 use crate::node;

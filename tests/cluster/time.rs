@@ -1,8 +1,8 @@
 //! Cluster time on real nodes. Wrong clocks are the simulator's matter: nodes in one process share theirs.
 
-use embergrid_base::types::Timestamp;
 use embergrid_client::admin::ResetTime;
 use embergrid_node::runtime::Grid;
+use embergrid_types::Timestamp;
 
 use crate::nodes::{Cluster, soon};
 

@@ -1,7 +1,6 @@
 //! What the witness is told on the command line.
 
-use std::path::PathBuf;
-use std::thread::available_parallelism;
+use std::{path::PathBuf, thread::available_parallelism};
 
 /// One run of one test.
 pub(crate) struct Arguments {

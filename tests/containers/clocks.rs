@@ -1,12 +1,13 @@
 //! The nodes' time of day, which a library in their processes moves by what a file says
 //! (`docker/tests/clock.c`).
 
-use std::fs::OpenOptions;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::OpenOptions,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
 
-use crate::Told;
-use crate::nodes::Node;
+use crate::{Told, nodes::Node};
 
 /// A folder with a file a node.
 pub(crate) struct Clocks(PathBuf);

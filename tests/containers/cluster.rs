@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use embergrid_client::report::status::{ClusterStatus, NodeStatus};
-use embergrid_client::{Client, Error, Options};
+use embergrid_client::{
+    Client, Error, Options,
+    report::status::{ClusterStatus, NodeStatus},
+};
 use tokio::runtime::Runtime;
 
-use crate::Told;
-use crate::clock::wait_until;
-use crate::nodes::Node;
+use crate::{Told, clock::wait_until, nodes::Node};
 
 /// A cluster that needs longer than this for anything hangs.
 pub(crate) const HANGS: Duration = Duration::from_secs(300);

@@ -3,8 +3,10 @@
 
 use std::process::Command;
 
-use crate::Told;
-use crate::nodes::{Node, run};
+use crate::{
+    Told,
+    nodes::{Node, run},
+};
 
 /// The port of the peers, theirs and its own.
 const PORT: &str = "7701";

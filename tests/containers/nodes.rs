@@ -1,7 +1,9 @@
 //! The containers, one a node, and what can be done to them.
 
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use crate::Told;
 

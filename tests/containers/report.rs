@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use crate::arguments::Arguments;
-use crate::load::Judgement;
+use crate::{arguments::Arguments, load::Judgement};
 
 /// What a run came to.
 pub(crate) struct Report(Map<String, Value>);

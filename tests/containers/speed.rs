@@ -1,13 +1,15 @@
 //! How fast this machine computes. One that is shared may take twice as long a minute later, and all that
 //! runs on it with it: what is measured now and then can be compared only beside that.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::fs;
-use std::hint::black_box;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::thread;
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    fs,
+    hint::black_box,
+    sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    thread,
+    time::Duration,
+};
 
 use crate::Told;
 

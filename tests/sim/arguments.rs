@@ -1,7 +1,6 @@
 //! The command line of the simulator.
 
-use super::cases::Extent;
-use super::cluster::Plan;
+use super::{cases::Extent, cluster::Plan};
 
 /// Seeds to run, or cases by name as with any other test.
 #[derive(Default)]

@@ -1,7 +1,9 @@
 //! What an operation asks for, as the oracles read it.
 
-use embergrid_core::partition::{Op, Outcome, PutMode};
-use embergrid_core::store::{Lineage, Record};
+use embergrid_core::{
+    partition::{Op, Outcome, PutMode},
+    store::{Lineage, Record},
+};
 
 /// Whether the version that it expects is there.
 pub(crate) fn condition(op: &Op, before: Option<&Record>) -> bool {

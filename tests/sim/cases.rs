@@ -1,13 +1,14 @@
 //! What a run of the tests tries, case by case.
 
-use super::alone;
-use super::arguments::Arguments;
-use super::caught::caught;
-use super::cluster::{Plan, Seen, World};
-use super::floors;
-use super::linear;
-use super::seeds::{attempt, storm, storms};
-use super::shrink::{Shrunk, shrink};
+use super::{
+    alone,
+    arguments::Arguments,
+    caught::caught,
+    cluster::{Plan, Seen, World},
+    floors, linear,
+    seeds::{attempt, storm, storms},
+    shrink::{Shrunk, shrink},
+};
 
 /// The seeds of the largest cases in a full run.
 const SEEDS: u64 = 50;

@@ -1,12 +1,11 @@
 //! A map with three chained models: `risk` reads the amount, `embed` gives a vector of the risk, and `rank`
 //! reads that vector.
 
-use embergrid_base::row::{Column, Kind, Schema};
-use embergrid_base::types::{Digest, SchemaId};
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_base::row::{Column, Kind, Schema, schema_file::MapFile};
+use embergrid_catalog::{Command, ElementKind, InputSignature, ModelVersion, OutputRole, OutputSignature};
 use embergrid_core::binding::ScoreValue;
-use embergrid_core::catalog::{
-    BindingFile, Command, ElementKind, InputSignature, MapFile, ModelVersion, OutputRole, OutputSignature,
-};
+use embergrid_types::{Digest, SchemaId};
 
 use crate::grid;
 

@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use embergrid_api::resource::decision::{DecisionSpec, RuleSpec};
-use embergrid_api::resource::reasons::ReasonsSpec;
-use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer};
-use embergrid_base::types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
-use embergrid_core::catalog::{
-    BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, Mode,
-    ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
+use embergrid_api::resource::{
+    binding::{BindingFile, Mode},
+    decision::{DecisionSpec, RuleSpec},
+    reasons::ReasonsSpec,
 };
-use embergrid_core::expr::{Scope, Update};
+use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer, schema_file::MapFile};
+use embergrid_catalog::{
+    Catalog, Command, Configuration, ElementKind, Founding, InputSignature, ModelKind, ModelVersion, Node,
+    NullPolicy, OutputRole, OutputSignature, Replica,
+};
 use embergrid_core::partition::View;
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
 
 /// A plain map.
 pub(crate) const PLAIN: &str = "plain";

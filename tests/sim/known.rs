@@ -1,7 +1,7 @@
 //! Histories of which it is known whether they can be: the search itself is tried on them.
 
-use embergrid_base::types::{MapId, RowVersion};
 use embergrid_core::partition::{Op, PutMode, Ttl};
+use embergrid_types::{MapId, RowVersion};
 
 use super::{Answer, History, Seen, What};
 

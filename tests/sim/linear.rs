@@ -11,9 +11,11 @@ pub(crate) mod known;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use embergrid_base::types::{Class, Error, MapId, RequestId, RowVersion};
-use embergrid_core::partition::{Op, Outcome, PutMode, Request};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome, PutMode, Request},
+    store::Record,
+};
+use embergrid_types::{Class, Error, MapId, RequestId, RowVersion};
 
 /// Operations on one key that the search can hold.
 const MAX_OPERATIONS: usize = u128::BITS as usize;

@@ -1,8 +1,10 @@
 //! The combinations of workloads and faults that long runs and comparisons of traces cover.
 
-use super::arguments::Arguments;
-use super::cluster::Plan;
-use super::seeds::{self, storms};
+use super::{
+    arguments::Arguments,
+    cluster::Plan,
+    seeds::{self, storms},
+};
 
 /// The flags of each mode, and its weight in a run over all modes.
 const MODES: [(&str, u64); 22] = [

@@ -1,17 +1,21 @@
 //! Mutation testing of the simulator: with each known fault (`embergrid_base::mutant`), some seed must fail
 //! that passes without it.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    process::ExitCode,
+    sync::atomic::{AtomicUsize, Ordering},
+};
 
 use embergrid_base::mutant::{Mutant, switch};
 use serde_json::json;
 
-use super::arguments::Arguments;
-use super::cluster::Plan;
-use super::seeds::{self, Failure, attempt};
+use super::{
+    arguments::Arguments,
+    cluster::Plan,
+    seeds::{self, Failure, attempt},
+};
 
 /// The default number of seeds that a mutant may survive.
 const SEEDS: u64 = 2_000;

@@ -3,11 +3,10 @@
 //! Each served feature gets copies while a run goes on. A copy has the same definition under another name, so
 //! a backfill must give it the value that was served.
 
-use embergrid_api::resource::map::MapSpec;
-use embergrid_core::catalog::{BindingFile, Command, Map};
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_catalog::{Command, Map};
 
-use crate::dice::Dice;
-use crate::{grid, readings};
+use crate::{dice::Dice, grid, readings};
 
 pub(crate) const MAP: &str = "orders";
 /// The length of all windows.

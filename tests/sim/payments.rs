@@ -3,8 +3,8 @@
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
-use embergrid_base::types::Timestamp;
-use embergrid_core::catalog::{Command, Map};
+use embergrid_catalog::{Command, Map};
+use embergrid_types::Timestamp;
 
 use crate::grid;
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Digest, Error};
-use embergrid_core::catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate, UpdateMode};
+use embergrid_catalog::{Blob, Command, Invocation, Job, JobTask, NewJob, RowUpdate, UpdateMode};
 use embergrid_core::partition::{ProcessorOutput, ProcessorTask, RowEdit, View};
+use embergrid_types::{Digest, Error};
 
 use crate::{chain, grid};
 

@@ -3,13 +3,12 @@
 //! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity
 //! has. So a sum of weights, written in base 4, says how often each event was counted.
 
-use embergrid_api::resource::map::MapSpec;
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
 use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
-use embergrid_base::types::Timestamp;
-use embergrid_core::catalog::{BindingFile, Command, Map};
+use embergrid_catalog::{Command, Map};
+use embergrid_types::Timestamp;
 
-use crate::dice::Dice;
-use crate::grid;
+use crate::{dice::Dice, grid};
 
 pub(crate) const MAP: &str = "purchases";
 pub(crate) const CUSTOMERS: &str = "customers";

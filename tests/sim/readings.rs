@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use embergrid_api::{resource::Source, resource::map::MapSpec};
+use embergrid_api::resource::{Source, map::MapSpec};
 use embergrid_base::row::{Builder, Patcher, RowRef, Scalar, Schema, schema_file::MapFile};
-use embergrid_base::types::{Key, KeyRef, Timestamp};
-use embergrid_core::catalog::{ChangeSet, Command, ConnectorSupport};
+use embergrid_catalog::{ChangeSet, Command, ConnectorSupport};
 use embergrid_core::partition::{RecordOp, Replacement};
+use embergrid_types::{Key, KeyRef, Timestamp};
 
-use crate::dice::Dice;
-use crate::grid;
+use crate::{dice::Dice, grid};
 
 pub(crate) const MAP: &str = "readings";
 pub(crate) const SOURCE: &str = "in";

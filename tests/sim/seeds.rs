@@ -4,10 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::json;
 
-use super::arguments::Arguments;
-use super::caught::caught;
-use super::cluster::{Plan, Seen, Trace, Trouble, World};
-use super::{clock, floors};
+use super::{
+    arguments::Arguments,
+    caught::caught,
+    clock,
+    cluster::{Plan, Seen, Trace, Trouble, World},
+    floors,
+};
 
 /// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to
 /// few of them.

@@ -4,9 +4,11 @@
 //! Troubles are left out by Zeller's delta debugging. To leave one out changes what is left to chance in all
 //! that follows, so each attempt is made with a few throws of that.
 
-use super::arguments::Arguments;
-use super::cluster::{Plan, Trouble};
-use super::seeds::{Failure, again, attempt};
+use super::{
+    arguments::Arguments,
+    cluster::{Plan, Trouble},
+    seeds::{Failure, again, attempt},
+};
 
 /// Throws for each attempt, unless somebody is in a hurry.
 const THROWS: u64 = 6;

@@ -2,7 +2,7 @@
 //! wherever they can.
 
 use embergrid_api::resource::map::MapSpec;
-use embergrid_core::catalog::Command;
+use embergrid_catalog::Command;
 
 pub(crate) const MAP: &str = "visits";
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::Class;
+use embergrid_catalog::{Durability, Health, NodeState, Replica};
 use embergrid_client::{Client, Options, report::status::ClusterStatus};
-use embergrid_core::catalog::{Health, NodeState, Replica};
 use embergrid_node::runtime::{self, Grid};
+use embergrid_types::Class;
 use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ const ROWS: i64 = 100;
 async fn cluster() -> Cluster {
     let cluster = Cluster::found_with(
         3,
-        runtime::Options { backup_count: 1, durability: runtime::Durability::Off, ..options() },
+        runtime::Options { backup_count: 1, durability: Durability::Off, ..options() },
     )
     .await;
     let client = cluster.client_of_all().await;

@@ -1,6 +1,6 @@
 //! A cluster that starts without the log of one node, and waits for the node that is still down.
 
-use embergrid_node::runtime::Durability;
+use embergrid_catalog::Durability;
 
 use crate::payments::{assert_all_counted, found_durable, pay};
 

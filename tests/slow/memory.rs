@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{Client, LoadOptions, Options};
+use embergrid_types::{Class, Key};
 
 use crate::process::Node;
 

@@ -2,9 +2,9 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use embergrid_catalog::{Durability, Health, NodeState};
 use embergrid_client::{Client, Map, admin::ForgetNode};
-use embergrid_core::catalog::{Health, NodeState};
-use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
+use embergrid_node::runtime::{Options, ReplicaCounts};
 use serde_json::{Value, json};
 
 use crate::{

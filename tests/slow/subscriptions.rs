@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use embergrid_base::types::{Class, Key};
 use embergrid_client::{EventKind, Map, Sql, Subscribe, Subscription};
 use embergrid_node::runtime::Options;
+use embergrid_types::{Class, Key};
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use super::ports::free_address;
-use embergrid_base::types::{Result, Timestamp};
 use embergrid_client::{AccessToken, Client, Map};
 use embergrid_control::FirstAdministrator;
 use embergrid_node::{
@@ -12,7 +10,10 @@ use embergrid_node::{
 };
 use embergrid_server::{Server, TlsOptions};
 use embergrid_service::Limits;
+use embergrid_types::{Result, Timestamp};
 use tokio::{sync::oneshot, task::JoinHandle};
+
+use super::ports::free_address;
 
 /// What most tests put rows into.
 pub(crate) const PAYMENTS: &str = r#"

@@ -2,9 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::ports::free_address;
+use embergrid_catalog::Health;
 use embergrid_client::Client;
-use embergrid_core::catalog::Health;
 use embergrid_node::runtime::{Grid, Node, Options};
 use embergrid_server::Server;
 use embergrid_service::Limits;
@@ -12,6 +11,8 @@ use tokio::{
     runtime::{Builder, Runtime},
     sync::watch,
 };
+
+use super::ports::free_address;
 
 /// Far more than anything takes: reached, something hangs.
 const HANGS: Duration = Duration::from_secs(60);

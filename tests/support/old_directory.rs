@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use embergrid_catalog::Durability;
 use embergrid_client::{Client, Map};
-use embergrid_core::catalog::Durability;
 use embergrid_node::runtime::{Grid, Options};
 
 use super::{

@@ -1,7 +1,8 @@
 //! Maps of payments with rolling features, and their rows.
 
+use embergrid_catalog::Durability;
 use embergrid_client::{Map, Row, Timestamp};
-use embergrid_node::runtime::{Durability, Options};
+use embergrid_node::runtime::Options;
 use serde_json::{Value, json};
 
 use super::nodes::{Cluster, options, soon};

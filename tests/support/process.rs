@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
-use super::ports::free_address;
 use serde_json::Value;
+
+use super::ports::free_address;
 
 /// How an invocation ended.
 #[derive(Debug)]

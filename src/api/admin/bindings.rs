@@ -1,9 +1,8 @@
 //! Calls on the revisions of a binding: rollouts, comparisons and drift.
 
+use embergrid_base::row::Parameters;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
-
-use embergrid_base::row::Parameters;
 
 use crate::{report::comparison::Baseline, resource::rollout::Percent};
 

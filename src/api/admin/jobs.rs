@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::Parameters;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
 use serde_json::value::RawValue;
-
-use embergrid_base::row::Parameters;
 
 /// Starts a job that scores the stored rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

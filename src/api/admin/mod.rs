@@ -16,6 +16,7 @@ mod table;
 
 use std::fmt;
 
+use embergrid_types::{Error, Result, nearest, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -23,7 +24,6 @@ pub use self::{
     bindings::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*, review::*, security::*,
     table::CALLS,
 };
-use embergrid_base::types::{Error, Result, nearest, shown_name};
 
 /// The request of an administrative call.
 pub trait AdminCall: Serialize + DeserializeOwned + JsonSchema + Send + 'static {

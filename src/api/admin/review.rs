@@ -1,10 +1,10 @@
 //! The calls of an analyst: labels and drafts of rules.
 
+use embergrid_base::row::Parameter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::resource::decision::RuleSpec;
-use embergrid_base::row::Parameter;
 
 /// Sets a label of one stored row, unless somebody else has changed it meanwhile.
 ///

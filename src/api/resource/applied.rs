@@ -1,10 +1,10 @@
 //! The result of an apply.
 
+use embergrid_types::AccessToken;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Resource;
-use embergrid_base::types::AccessToken;
 
 /// The result of applying one resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -1,5 +1,6 @@
 //! The kind `backup`.
 
+use embergrid_types::{Result, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,6 @@ use super::{
     connector_check::{expect, is_text},
     map::Checked,
 };
-use embergrid_base::types::{Result, check_name};
 
 /// The most complete backups that a schedule keeps.
 const MAX_KEPT: u32 = 1_000;

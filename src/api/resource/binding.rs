@@ -6,6 +6,7 @@ use std::{
     str::FromStr,
 };
 
+use embergrid_types::{Document, Error, Result, check_name, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,6 @@ use super::{
     reasons::ReasonsSpec,
     rollout::{CandidateStatus, RolloutSpec},
 };
-use embergrid_base::types::{Document, Error, Result, check_name, shown_name};
 
 /// The longest scoring deadline, in milliseconds.
 pub const MAX_DEADLINE_MS: u64 = 60_000;

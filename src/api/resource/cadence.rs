@@ -1,9 +1,10 @@
 //! The times of a schedule, which specs give by the keys `every` and `at`.
 
+use embergrid_base::row::duration;
+use embergrid_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{SpecError, connector_check::expect, map::Checked};
-use embergrid_base::{row::duration, types::Timestamp};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -59,8 +60,9 @@ fn time_of_day_ms(text: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Error;
+
     use super::*;
-    use embergrid_base::types::Error;
 
     #[test]
     fn runs_are_due_at_the_multiples_of_the_interval_after_the_time_of_day() {

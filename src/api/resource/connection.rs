@@ -30,7 +30,7 @@ impl Spec for ConnectionSpec {
 
     /// Reads `type` first, then the other keys. Serde buffers the table of a tagged enum, and its errors lose
     /// their lines.
-    fn from_declaration(declaration: &Declaration<'_>) -> embergrid_base::types::Result<Self> {
+    fn from_declaration(declaration: &Declaration<'_>) -> embergrid_types::Result<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
         enum Type {
@@ -332,7 +332,7 @@ impl MqttConnection {
     ///
     /// # Errors
     /// `invalid` unless it is a length of time of at most a year.
-    pub fn session_expiry_ms(&self) -> embergrid_base::types::Result<u64> {
+    pub fn session_expiry_ms(&self) -> embergrid_types::Result<u64> {
         embergrid_base::row::duration::parse(self.session_expiry.as_deref().unwrap_or("1h"), 365)
             .map(i64::unsigned_abs)
     }

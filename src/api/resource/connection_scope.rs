@@ -3,12 +3,13 @@
 
 use std::path::Path;
 
+use embergrid_types::{Error, Result, shown_name};
+
 use super::{
     SpecError,
     connection::{ConnectionSpec, Serves},
     map::Checked,
 };
-use embergrid_base::types::{Error, Result, shown_name};
 
 const WIDEN: &str = "use another connection, or have a user with the grant `operate` change this one";
 

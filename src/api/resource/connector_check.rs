@@ -4,6 +4,8 @@
 //! An error never quotes a host, a URL or the name of a secret, where a password may have been written by
 //! mistake.
 
+use embergrid_types::{Error, Result, check_name, shown_name};
+
 use super::{
     SpecError,
     connection::{
@@ -13,7 +15,6 @@ use super::{
     sink::{Delivery, SinkSpec},
     source::{Encoding, KeyEncoding, Order, SourceSpec, Start, Tombstones, WriteMode},
 };
-use embergrid_base::types::{Error, Result, check_name, shown_name};
 
 /// The longest path, topic or table, in bytes.
 const MAX_LOCATION_BYTES: usize = 1024;

@@ -2,6 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::row::{
+    Column, Kind, MAX_COLUMNS, Schema,
+    enrichment::{
+        Computed, DEFAULT_DEADLINE_MS, Enrichment, Lookup, MAX_COMPUTED, MAX_DEADLINE_MS, MAX_SECTIONS,
+        Section, Windows,
+    },
+    rolling_file::{Feature, Rolling},
+    schema_file::check_column,
+};
+use embergrid_types::{Error, Result, check_expression_length, check_name, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +19,6 @@ use super::{
     SpecError,
     feature::FeatureSpec,
     map::{Checked, MapSpec},
-};
-use embergrid_base::{
-    row::{
-        Column, Kind, MAX_COLUMNS, Schema,
-        enrichment::{
-            Computed, DEFAULT_DEADLINE_MS, Enrichment, Lookup, MAX_COMPUTED, MAX_DEADLINE_MS, MAX_SECTIONS,
-            Section, Windows,
-        },
-        rolling_file::{Feature, Rolling},
-        schema_file::check_column,
-    },
-    types::{Error, Result, check_expression_length, check_name, shown_name},
 };
 
 /// The values that a write reads from other partitions before it is scored. It has at most 16 sections,

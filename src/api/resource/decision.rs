@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, iter};
 
+use embergrid_types::{Error, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::SpecError;
-use embergrid_base::types::{Error, check_name};
 
 /// The most rules of a binding.
 pub const MAX_RULES: usize = 256;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::Result;
+
 use super::{Json, tree::Tree};
-use embergrid_base::types::Result;
 
 /// The values that only `before` has, as `- path = value`, then those that only `after` has, as
 /// `+ path = value`.

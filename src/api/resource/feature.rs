@@ -1,16 +1,13 @@
 //! The spec of a rolling feature, under `rolling` or in a section of context windows.
 
+use embergrid_base::row::{
+    Column, Kind, MAX_VECTOR, Schema, duration,
+    rolling_file::{Aggregate, Arguments, Feature, Finite, MAX_DAYS, MAX_FEATURES},
+    schema_file::check_column,
+};
+use embergrid_types::{Error, Result, check_expression_length};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::{
-    row::{
-        Column, Kind, MAX_VECTOR, Schema, duration,
-        rolling_file::{Aggregate, Arguments, Feature, Finite, MAX_DAYS, MAX_FEATURES},
-        schema_file::check_column,
-    },
-    types::{Error, Result, check_expression_length},
-};
 
 /// The most expressions of a sequence.
 const MAX_EXPRESSIONS: usize = 256;

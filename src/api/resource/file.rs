@@ -8,6 +8,7 @@
 //! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in
 //!   the [`Target`].
 
+use embergrid_types::{Document, Error, Result, check_name, nearest, shown_name};
 use schemars::JsonSchema;
 use serde::{
     Deserialize, Serialize,
@@ -19,7 +20,6 @@ use toml::{
 };
 
 use super::Spec;
-use embergrid_base::types::{Document, Error, Result, check_name, nearest, shown_name};
 
 /// The value of the key `format`, which a document may omit.
 pub(super) const FORMAT: u32 = 1;

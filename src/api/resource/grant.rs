@@ -2,9 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
+use embergrid_types::{Error, check_name, nearest, shown_name};
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::{Error, check_name, nearest, shown_name};
 
 /// Permits one kind of action. Grants do not include each other, but for [`All`](Grant::All),
 /// [`Admin`](Grant::Admin), which includes [`Rules`](Grant::Rules),

@@ -2,11 +2,10 @@
 
 use std::{borrow::Cow, fmt};
 
+use embergrid_types::{Error, Result};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
-
-use embergrid_base::types::{Error, Result};
 
 /// A JSON object as text. Unlike a `serde_json::Value`, it keeps fields in the order of the struct that
 /// produced it.

@@ -1,17 +1,15 @@
 //! The table `rolling.latest` of a map's spec.
 
+use embergrid_base::row::{
+    Expiry, MAX_COLUMNS, duration,
+    latest::{Latest, SILENT},
+    rolling_file::MAX_DAYS,
+};
+use embergrid_types::{Error, Result, check_name, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{SpecError, map::Checked, rolling::RollingSpec};
-use embergrid_base::{
-    row::{
-        Expiry, MAX_COLUMNS, duration,
-        latest::{Latest, SILENT},
-        rolling_file::MAX_DAYS,
-    },
-    types::{Error, Result, check_name, shown_name},
-};
 
 /// A second map with one row for each entity, which has the values of its newest event. The grid creates and
 /// writes it, and clients only read it. It can gain columns and take another `silent_after` or

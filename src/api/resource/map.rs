@@ -2,6 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::{
+    Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
+    enrichment::Enrichment,
+    label::time_columns,
+    schema_file::{MapFile, WhenFull, check_column, check_letters},
+    size,
+};
+use embergrid_types::{Error, KeyKind, Result, SchemaId, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,16 +18,6 @@ use super::{
     context::{self, ComputedSpec, ContextSpec},
     file::parse_one,
     rolling::RollingSpec,
-};
-use embergrid_base::{
-    row::{
-        Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
-        enrichment::Enrichment,
-        label::time_columns,
-        schema_file::{MapFile, WhenFull, check_column, check_letters},
-        size,
-    },
-    types::{Error, KeyKind, Result, SchemaId, shown_name},
 };
 
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;

@@ -37,6 +37,7 @@ pub mod user;
 pub mod verify;
 pub mod warning;
 
+use embergrid_types::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -47,7 +48,6 @@ pub use self::{
     json::Json,
     print::{toml_file, toml_section},
 };
-use embergrid_base::types::Result;
 
 /// The spec of one kind of resource. It denies unknown fields, and omits those that are `None`.
 pub trait Spec: Serialize + DeserializeOwned + JsonSchema {

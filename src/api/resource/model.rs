@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{Error, Result, Timestamp, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Spec;
-use embergrid_base::types::{Error, Result, Timestamp, check_name};
 
 /// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the
 /// model.

@@ -1,11 +1,12 @@
 //! Prints resources as TOML.
 
+use embergrid_types::Result;
+
 use super::{
     Json, Resource,
     file::FORMAT,
     tree::{Tree, toml_key},
 };
-use embergrid_base::types::Result;
 
 /// A longer array or table is written on several lines.
 const MAX_INLINE_BYTES: usize = 100;

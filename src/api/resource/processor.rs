@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{Error, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Spec;
-use embergrid_base::types::{Error, Result};
 
 /// The largest WebAssembly module of a processor, in bytes.
 pub const MAX_MODULE_BYTES: usize = 2 << 20;

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_types::{Error, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::SpecError;
-use embergrid_base::types::{Error, shown_name};
 
 /// The most reasons of a row.
 pub const MAX_REASONS: usize = 32;

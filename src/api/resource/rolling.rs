@@ -1,16 +1,14 @@
 //! The table `rolling` of a map's spec.
 
+use embergrid_base::row::{
+    Kind, Schema, duration,
+    rolling_file::{DEFAULT_KEEP, FutureEvents, MAX_DAYS, MAX_KEEP, Rolling},
+};
+use embergrid_types::{Error, Result, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{SpecError, feature::FeatureSpec, latest::LatestSpec, verify::VerifySpec};
-use embergrid_base::{
-    row::{
-        Kind, Schema, duration,
-        rolling_file::{DEFAULT_KEEP, FutureEvents, MAX_DAYS, MAX_KEEP, Rolling},
-    },
-    types::{Error, Result, shown_name},
-};
 
 /// Aggregates over the earlier events of a row's entity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
+use embergrid_base::row::duration;
+use embergrid_types::{Error, Result, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,10 +11,6 @@ use super::{
     SpecError,
     binding::ModelReference,
     decision::{DecisionSpec, MAX_RULES, check_outcome},
-};
-use embergrid_base::{
-    row::duration,
-    types::{Error, Result, shown_name},
 };
 
 /// The most steps of a rollout.

@@ -1,10 +1,11 @@
 //! The kind `sink`.
 
+use embergrid_base::row::duration;
+use embergrid_types::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
-use embergrid_base::{row::duration, types::Result};
 
 /// Writes the changes of a map to a Kafka topic as JSON, to a PostgreSQL table, or to Parquet files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
+use embergrid_base::row::{duration, enrichment::is_future, rolling_file::MAX_DAYS};
+use embergrid_types::{Error, Result, Timestamp, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Spec, connector::ConnectorStatus};
-use embergrid_base::{
-    row::{duration, enrichment::is_future, rolling_file::MAX_DAYS},
-    types::{Error, Result, Timestamp, shown_name},
-};
 
 /// Reads the records of a topic, a table or files into a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use embergrid_types::toml_string;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-
-use embergrid_base::types::toml_string;
 
 /// A value that displays as inline TOML. Nulls are left out.
 #[derive(Debug, PartialEq)]

@@ -1,16 +1,14 @@
 //! The table `rolling.verify` of a map's spec.
 
+use embergrid_base::row::{
+    duration,
+    rolling_file::{Finite, VerifySettings},
+};
+use embergrid_types::{Error, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{SpecError, cadence::Cadence, connector_check::expect, map::Checked};
-use embergrid_base::{
-    row::{
-        duration,
-        rolling_file::{Finite, VerifySettings},
-    },
-    types::{Error, Result},
-};
 
 /// The schedule and the threshold of `job verify`, which compares served features with recomputed ones.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -9,7 +9,7 @@ use std::{
     vec,
 };
 
-use crate::types::{Class, Error, Key, Precedence, Result};
+use embergrid_types::{Class, Error, Key, Precedence, Result};
 
 /// Keeps the events of each entity in order.
 #[derive(Debug)]
@@ -165,8 +165,9 @@ impl<T> BulkWrite<T> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::KeyRef;
+
     use super::*;
-    use crate::types::KeyRef;
 
     /// Rows such as `a1`: the entity `a` and the id 1.
     fn begin(mut write: BulkWrite<()>, rows: &str) -> BulkWrite<()> {

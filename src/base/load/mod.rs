@@ -20,18 +20,16 @@ mod turns;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use bulk::{Attempt, date_batch};
+use bulk::{BulkWrite, Sequencer};
+use embergrid_types::{Class, Error, Key, Result, Turn};
+use pace::Pace;
 pub use pace::{BATCH_BYTES, BATCH_ROWS};
 pub use past_events::PastEventsCheck;
 pub use plan::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
 pub use report::LoadReport;
 pub use turns::{ORDERED_ROWS, admissible_row, assign_turns};
 
-use crate::{
-    row::{EmptyKeys, event_order, ignored_warning, uncounted_warning},
-    types::{Class, Error, Key, Result, Turn},
-};
-use bulk::{BulkWrite, Sequencer};
-use pace::Pace;
+use crate::row::{EmptyKeys, event_order, ignored_warning, uncounted_warning};
 
 const UNORDERED_WARNING: &str = "some rows were written out of order, as in a failover or under overload: their windows of other \
     entities may lack earlier rows of this load";

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use embergrid_types::{Backoff, Class, Error, Result};
+
 use super::bulk::{Attempt, BulkWrite};
-use crate::types::{Backoff, Class, Error, Result};
 
 /// The maximum number of rows in a batch.
 pub const BATCH_ROWS: usize = 4_096;

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Class, Key, Result, Timestamp};
+
 use super::{LoadMode, LoadTarget, plan::millis};
-use crate::{
-    row::{CONTEXT, Parameters, RowRef, Schema, enrichment::ContextStatus, with_affinity},
-    types::{Class, Key, Result, Timestamp},
-};
+use crate::row::{CONTEXT, Parameters, RowRef, Schema, enrichment::ContextStatus, with_affinity};
 
 /// The earliest event that a bulk write has added to context windows. The default tracks nothing.
 #[derive(Clone, Debug, Default)]
@@ -133,11 +132,10 @@ impl PastEvents {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SchemaId;
+
     use super::*;
-    use crate::{
-        row::{Builder, Column, Kind, Scalar},
-        types::SchemaId,
-    };
+    use crate::row::{Builder, Column, Kind, Scalar};
 
     #[test]
     fn labels_alone_are_checked_by_the_row_of_the_earliest() {

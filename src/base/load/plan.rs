@@ -3,6 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_types::{Error, Result, Timestamp};
+
 use super::past_events::PastEvents;
 use crate::row::{
     EventOrder, RowRef, Scalar, Schema, duration,
@@ -10,7 +12,6 @@ use crate::row::{
     rolling_file::MAX_DAYS,
     with_scores,
 };
-use crate::types::{Error, Result, Timestamp};
 
 /// The treatment of a load's rows. Live rows and history differ mainly in a map with context.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -292,11 +293,10 @@ fn undated(label: BoolLabel, row: RowRef<'_>) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SchemaId;
+
     use super::*;
-    use crate::{
-        row::{Builder, Column, Kind, Writer, check, check_history},
-        types::SchemaId,
-    };
+    use crate::row::{Builder, Column, Kind, Writer, check, check_history};
 
     const NOW: i64 = 1_700_000_000_000;
     const LATENESS: i64 = 60_000;

@@ -1,10 +1,11 @@
 //! The report of a load.
 
+use embergrid_types::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{LoadMode, LoadPlan};
-use crate::{row::enrichment::LABEL_WITHOUT_ROW, types::counted};
+use crate::row::enrichment::LABEL_WITHOUT_ROW;
 
 const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
 const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";

@@ -1,7 +1,8 @@
 //! Loads into a map without a schema, against scripted answers.
 
+use embergrid_types::{Timestamp, WindowKey};
+
 use super::*;
-use crate::types::{Timestamp, WindowKey};
 
 fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
     let (history_columns, window_times) = Default::default();

@@ -1,8 +1,10 @@
 //! Gives turns to the rows of a batch that share a window state of another entity (protocol rule 93).
 
+use embergrid_types::{Key, KeyKind, Turn, WindowKey};
+
 use crate::{
-    row::{self, RowRef, Schema},
-    types::{Key, KeyKind, Turn, WindowKey},
+    row,
+    row::{RowRef, Schema},
 };
 
 /// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many

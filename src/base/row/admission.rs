@@ -1,7 +1,8 @@
 //! Validation of a row before it is written to a map.
 
+use embergrid_types::{Class, Error, Key, Result, SchemaId};
+
 use super::{Column, RowRef, Schema, check_affinity, convert, layout::set_bits};
-use crate::types::{Class, Error, Key, Result, SchemaId};
 
 /// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

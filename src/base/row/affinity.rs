@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use embergrid_types::{Error, Key, Result, shown_name};
+
 use super::{Column, RowRef, Scalar, Schema, check_entity};
-use crate::types::{Error, Key, Result, shown_name};
 
 /// The key under which a row is stored: `key` with the value of the row's affinity column, if the schema has
 /// one.

@@ -1,10 +1,11 @@
 //! Builds packed rows.
 
+use embergrid_types::{Error, Result, TimeUnit};
+
 use super::{
     Kind, MAX_ROW_BYTES, Scalar, Schema, Writer, convert,
     layout::{HEADER_BYTES, Span, slot_bit},
 };
-use crate::types::{Error, Result, TimeUnit};
 
 /// Packs one row, column by column, in any order. A column that is not set is null.
 #[derive(Debug)]
@@ -260,11 +261,10 @@ pub(super) fn mark(row: &mut [u8], rank: usize, null: bool) {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Timestamp;
+
     use super::*;
-    use crate::{
-        row::{RowRef, samples},
-        types::Timestamp,
-    };
+    use crate::row::{RowRef, samples};
 
     fn refusal(name: &str, value: Scalar<'_>) -> String {
         let schema = samples::schema();

@@ -1,7 +1,8 @@
 //! Checks that all bulk writes share: files, frames and batches.
 
+use embergrid_types::{Error, Key, KeyRef, Result};
+
 use super::Schema;
-use crate::types::{Error, Key, KeyRef, Result};
 
 /// Refuses a row, or a header, that leaves out one of the columns `inputs`, which models read: it would be
 /// scored as null.

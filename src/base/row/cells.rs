@@ -1,11 +1,12 @@
 //! Reads of primitive columns at their fixed offsets, in one row or down a batch.
 #![deny(clippy::indexing_slicing)]
 
+use embergrid_types::Timestamp;
+
 use super::{
     Kind, Scalar,
     layout::{Slot, slot_bit},
 };
-use crate::types::Timestamp;
 
 /// The null bitmap and the fixed section of a packed row. A column that is newer than the row lies beyond
 /// them, and reads as null.

@@ -1,9 +1,9 @@
 //! One column of a schema.
 
+use embergrid_types::SchemaId;
 use serde::{Deserialize, Serialize};
 
 use super::{BACKFILL, Kind, LABELS_SENT, ORIGIN_PREFIX};
-use crate::types::SchemaId;
 
 /// A named, typed column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

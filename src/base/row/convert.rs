@@ -6,8 +6,9 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
+
 use super::{Column, Kind, Scalar, is_integer, rounding, rounds_integer};
-use crate::types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
 
 /// The value as the column stores it, or a refusal that names column, value and bounds. `unit` is that of
 /// epoch numbers.

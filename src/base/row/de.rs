@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use embergrid_types::Error;
 use serde::{
     de::{
         self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor,
@@ -11,10 +12,9 @@ use serde::{
 };
 
 use super::{RowRef, Scalar};
-use crate::types::Error;
 
 /// Reads a row into a struct or a map: fields by name, null as `None`, timestamps as
-/// [`Timestamp`](crate::types::Timestamp) or, for text, RFC 3339. Columns without a field are passed over.
+/// [`Timestamp`](embergrid_types::Timestamp) or, for text, RFC 3339. Columns without a field are passed over.
 pub fn from_row<T: DeserializeOwned>(row: RowRef<'_>) -> Result<T, Error> {
     from_values(row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))
 }
@@ -202,13 +202,11 @@ impl<'de> Deserializer<'de> for Cell<'de> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use embergrid_types::Timestamp;
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::{
-        row::{Scalar, samples, to_row, with_scores},
-        types::Timestamp,
-    };
+    use crate::row::{Scalar, samples, to_row, with_scores};
 
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]

@@ -1,6 +1,6 @@
 //! Durations as schema files write them: `24h`.
 
-use crate::types::{Error, Result, shown_name};
+use embergrid_types::{Error, Result, shown_name};
 
 const DAY_MS: i64 = 86_400_000;
 const UNITS: [(&str, i64); 6] =

@@ -1,12 +1,13 @@
 //! Changes the columns of a packed row that the grid fills, and their [marks](super::layout).
 
+use embergrid_types::{Error, Result};
+
 use super::{
     Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer,
     builder::{blank, mark, store, too_long},
     convert,
     layout::{HEADER_BYTES, Layout, Slot, Span},
 };
-use crate::types::{Error, Result};
 
 /// Spare capacity for short texts, such as a decision and its rule.
 const SPARE_BYTES: usize = 48;
@@ -301,11 +302,10 @@ fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SchemaId;
+
     use super::*;
-    use crate::{
-        row::{Column, Kind, check, samples},
-        types::SchemaId,
-    };
+    use crate::row::{Column, Kind, check, samples};
 
     #[test]
     fn fixed_and_variable_scores_leave_the_rest_alone() {

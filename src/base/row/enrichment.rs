@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use embergrid_types::{Error, Result, SchemaId, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     label::time_columns,
     rolling_file::{Feature, Rolling},
 };
-use crate::types::{Error, Result, SchemaId, Timestamp, shown_name};
 
 /// The most sections of a map's context, windows and lookups together, without retired ones.
 pub const MAX_SECTIONS: usize = 16;

@@ -1,9 +1,9 @@
 //! The values of entities. Keys hold them as bytes, with an integer in decimal; users write them as text.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_types::{Error, Key, KeyError, KeyRef, Result, shown_name};
 
 use super::{Kind, Scalar};
-use crate::types::{Error, Key, KeyError, KeyRef, Result, shown_name};
 
 /// The key of the window state of an entity; none for null, and for a type that no entity has.
 ///

@@ -5,8 +5,9 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use embergrid_types::{Key, Timestamp};
+
 use super::{ADMITTED, RowRef, Schema, with_affinity};
-use crate::types::{Key, Timestamp};
 
 /// The sort order of one map's rows.
 #[derive(Clone, Debug)]

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::duration;
-use crate::types::{Error, Result};
 
 /// The greatest value of either setting: a century.
 const MAX_DAYS: i64 = 36_525;

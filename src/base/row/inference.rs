@@ -11,8 +11,9 @@
 //! 4. A column that a model reads as integers is `i64`, so that a fraction is refused instead of truncated.
 //! 5. A column without values has the type that the model reads.
 
+use embergrid_types::{Error, Result};
+
 use super::Kind;
-use crate::types::{Error, Result};
 
 /// An `f64` holds every integer up to this magnitude.
 const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;

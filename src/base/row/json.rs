@@ -8,6 +8,7 @@
 use std::{borrow::Cow, fmt::Display};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_types::{Error, Result};
 use schemars::{JsonSchema, SchemaGenerator, json_schema};
 use serde::ser::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -18,7 +19,6 @@ use super::{
     is_big_integer, is_integer,
     text::set_text,
 };
-use crate::types::{Error, Result};
 
 /// The only `f32` magnitude whose shortest decimal changes when a reader rounds it twice, to `f64` and then
 /// to `f32`.

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use embergrid_types::{Error, Result, TimeUnit};
 use serde::{
     Deserialize, Deserializer as _,
     de::{self, IgnoredAny, MapAccess, Visitor},
@@ -14,7 +15,6 @@ use super::{
     shallow::Depth,
     with_bare_words,
 };
-use crate::types::{Error, Result, TimeUnit};
 
 /// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as
 /// by [`parse_json`](super::parse_json).

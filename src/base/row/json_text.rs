@@ -3,11 +3,11 @@
 
 use std::{cell::OnceCell, collections::HashMap};
 
+use embergrid_types::{Result, shown_name};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Kind, rounding::inexact, rounds_integer};
-use crate::types::{Result, shown_name};
 
 /// The words that Python writes for floats that JSON lacks, and what they are read as.
 const BARE_WORDS: [(&[u8], &[u8]); 3] =

@@ -2,9 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
+use embergrid_types::{Error, KeyKind, nearest};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Error, KeyKind, nearest};
 
 /// The most elements of a vector column.
 pub const MAX_VECTOR: u32 = 65_536;

@@ -1,7 +1,8 @@
 //! The columns of a label of type `bool`, and the times at which it has changed (protocol rule 66).
 
+use embergrid_types::{Error, Result, Timestamp, shown_name};
+
 use super::{Kind, RowRef, Scalar, Schema, enrichment::is_future};
-use crate::types::{Error, Result, Timestamp, shown_name};
 
 /// The most changes of one label of one row. The number is even, so a true label can always be taken back.
 pub const MAX_CHANGES: usize = 32;

@@ -19,8 +19,9 @@
 //! The form is canonical: two rows of one schema are equal exactly when their bytes are (NaN payloads
 //! included).
 
+use embergrid_types::SchemaId;
+
 use super::{Column, Kind};
-use crate::types::SchemaId;
 
 pub(super) const HEADER_BYTES: usize = 4;
 

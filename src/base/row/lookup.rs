@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Key, Result};
+use embergrid_types::{Key, Result};
 
 /// The rows that a key may mean.
 #[derive(Clone, Debug, PartialEq, Eq)]

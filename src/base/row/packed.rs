@@ -4,11 +4,12 @@
 
 use std::{fmt, ops::Range};
 
+use embergrid_types::{Error, Result, SchemaId};
+
 use super::{
     CONTEXT, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, next_bit, set_bits, slot_bit},
 };
-use crate::types::{Error, Result, SchemaId};
 
 /// A packed row and the schema that reads it.
 ///

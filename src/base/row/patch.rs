@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     layout::{SlotSet, set_bits, slot_bit},
     with_affinity,
 };
-use crate::types::{Error, Key, Result};
 
 /// New values for some columns of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,11 +155,10 @@ impl Patcher {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SchemaId;
+
     use super::*;
-    use crate::{
-        row::{Kind, Scalar},
-        types::SchemaId,
-    };
+    use crate::row::{Kind, Scalar};
 
     fn schema() -> Arc<Schema> {
         let columns = vec![

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, SchemaId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Schema, latest::Latest};
-use crate::types::{Error, SchemaId};
 
 /// The most rolling features of a map.
 pub const MAX_FEATURES: usize = 128;

@@ -2,8 +2,9 @@
 
 use std::fmt::Display;
 
+use embergrid_types::{Error, Result};
+
 use super::Kind;
-use crate::types::{Error, Result};
 
 /// Up to this magnitude an integer is a quantity, which an `f32` rounds like any other number: JavaScript and
 /// many CSV writers give whole floats no decimal point. Beyond, it is likely an id.

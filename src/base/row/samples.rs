@@ -1,9 +1,9 @@
 //! Sample schemas and rows for the tests of this module.
 
+use embergrid_types::{SchemaId, Timestamp};
 use proptest::{collection::vec, option, prelude::*};
 
 use super::{Builder, Column, Kind, Scalar, Schema, VectorRef, Writer};
-use crate::types::{SchemaId, Timestamp};
 
 /// A column of every kind, then scores.
 pub(crate) fn schema() -> Schema {

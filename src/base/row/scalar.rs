@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use embergrid_types::{KeyRef, Timestamp};
+
 use super::Kind;
-use crate::types::{KeyRef, Timestamp};
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,5 +1,6 @@
 //! The named, typed columns of a feature map.
 
+use embergrid_types::{Error, Result, SchemaId, nearest, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -7,7 +8,6 @@ use super::{
     MAX_NAME_BYTES, MAX_ROW_BYTES, ORIGIN_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
-use crate::types::{Error, Result, SchemaId, nearest, shown_name};
 
 /// The columns of a feature map: data first, then rolling features, then scores.
 ///

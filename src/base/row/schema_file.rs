@@ -1,10 +1,10 @@
 //! The checked definition of a map. Its syntax is `resource::map::MapSpec`.
 
+use embergrid_types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Column, Expiry, Schema, enrichment::Enrichment, latest::Latest, rolling_file::Rolling};
-use crate::types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 
 /// The definition of a map, as its spec or its schema file gives it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

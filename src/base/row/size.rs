@@ -1,6 +1,6 @@
 //! Parses and formats sizes such as `512 MiB` or `1.5 GB`.
 
-use crate::types::{Error, Result, shown_name};
+use embergrid_types::{Error, Result, shown_name};
 
 /// The unit prefixes, in ascending order: the nth stands for 1000^n, or for 1024^n if `i` follows.
 const PREFIXES: [char; 6] = ['K', 'M', 'G', 'T', 'P', 'E'];

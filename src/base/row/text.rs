@@ -1,11 +1,11 @@
 //! Cells of text files.
 
+use embergrid_types::{Error, Result};
 use serde_json::Value;
 
 use super::{
     Builder, Column, Kind, Scalar, VectorRef, check_rounding, convert::narrow, json, json_text::WideIntegers,
 };
-use crate::types::{Error, Result};
 
 /// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or
 /// epoch numbers; bytes base64; vectors JSON arrays.
@@ -100,14 +100,11 @@ fn mistyped(column: &Column, cell: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        row::{RowRef, samples, to_json},
-        types,
-    };
+    use crate::row::{RowRef, samples, to_json};
 
     fn stored(
         name: &str,
-        set: impl FnOnce(&mut Builder<'_>, usize) -> types::Result<()>,
+        set: impl FnOnce(&mut Builder<'_>, usize) -> embergrid_types::Result<()>,
     ) -> std::result::Result<String, String> {
         let schema = samples::schema();
         let mut builder = Builder::new(&schema);

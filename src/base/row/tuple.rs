@@ -6,8 +6,9 @@
 //! value       little-endian, as is the length; a timestamp is an i64 of milliseconds
 //! ```
 
+use embergrid_types::{Error, Result, Timestamp};
+
 use super::{Scalar, VectorRef};
-use crate::types::{Error, Result, Timestamp};
 
 /// The bytes before the contents of a text, of bytes or of a vector.
 pub const VARIABLE_HEAD_BYTES: usize = 5;

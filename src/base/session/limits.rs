@@ -1,6 +1,6 @@
 //! Limits and timeouts of a session.
 
-use crate::types::Backoff;
+use embergrid_types::Backoff;
 
 /// Limits and timeouts of a session.
 #[derive(Clone, Debug)]

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use embergrid_types::NodeId;
+
 use super::window::Window;
-use crate::types::NodeId;
 
 /// Names a link of a session. The id of a removed link may be used again for another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use embergrid_types::{Class, Error};
 use slab::Slab;
 
 use super::{
@@ -12,10 +13,7 @@ use super::{
     stream::Identity,
     topology::Topology,
 };
-use crate::{
-    mutant::Mutant,
-    types::{Class, Error},
-};
+use crate::mutant::Mutant;
 
 /// One session. `O` is an operation.
 #[derive(Debug)]

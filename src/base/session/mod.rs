@@ -5,7 +5,7 @@
 //! cluster. An operation is sent to the primary of its partition, as the latest [`Topology`] names it. While
 //! that node cannot be reached, any other node forwards it. An operation is in flight on one link at most. It
 //! is sent again only after that link broke, or after a reply that is
-//! [not final](crate::types::Error::is_final).
+//! [not final](embergrid_types::Error::is_final).
 //!
 //! A write keeps its request number through all retries, which makes it idempotent: the grid answers a retry
 //! with the first answer (protocol rule 11). It gets the number when it is first sent. Once its caller has

@@ -1,6 +1,6 @@
 //! Operations and their answers, as the session sees them.
 
-use crate::types::Error;
+use embergrid_types::Error;
 
 /// An operation on one key.
 pub trait Operation {

@@ -1,5 +1,6 @@
 //! Replies, and the retries that follow them.
 
+use embergrid_types::{Class, Error, ErrorDetail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -7,10 +8,7 @@ use super::{
     machine::{Session, State},
     operation::{Answers, Operation},
 };
-use crate::{
-    mutant::Mutant,
-    types::{Class, Error, ErrorDetail},
-};
+use crate::mutant::Mutant;
 
 impl<O: Operation> Session<O> {
     /// Handles a reply. A final answer goes to the caller; after any other the operation is sent again.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, NodeId, SessionId};
+
 use super::{
     link::{Link, LinkId},
     machine::{Session, State},
@@ -9,10 +11,7 @@ use super::{
     operation::{Answers, Operation},
     window::Window,
 };
-use crate::{
-    mutant::Mutant,
-    types::{Error, NodeId, SessionId},
-};
+use crate::mutant::Mutant;
 
 /// Identifies a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

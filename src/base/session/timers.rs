@@ -1,11 +1,12 @@
 //! Deadlines, retries that are due, and nodes that are silent.
 
+use embergrid_types::{Class, Error};
+
 use super::{
     link::LinkId,
     machine::{Session, State},
     operation::{Answers, Operation},
 };
-use crate::types::{Class, Error};
 
 impl<O: Operation> Session<O> {
     /// Handles the passing of time: answers callers whose deadline is over, queues retries that are due, and

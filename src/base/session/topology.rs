@@ -1,11 +1,12 @@
 //! The cluster's topology: its nodes, and the primary of each partition.
 
+use embergrid_types::{NodeId, PlacementVersion};
+
 use super::{
     link::{Link, LinkId},
     machine::{Session, State},
     operation::Operation,
 };
-use crate::types::{NodeId, PlacementVersion};
 
 /// The nodes of a cluster, and which of them is the primary of each partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

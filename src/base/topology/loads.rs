@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::NodeId;
+
 use super::Zones;
-use crate::types::NodeId;
 
 /// The numbers of primaries and replicas on each candidate node.
 #[derive(Clone, Debug, Default)]

@@ -9,12 +9,11 @@ mod rebalance;
 mod share;
 mod zones;
 
+use embergrid_types::{Key, PartitionId, placement_hash};
 pub use loads::Loads;
 pub use rebalance::{Holders, Move, rebalance};
 pub use share::share;
 pub use zones::Zones;
-
-use crate::types::{Key, PartitionId, placement_hash};
 
 /// The default number of partitions. The number is fixed when a cluster is founded.
 pub const DEFAULT_PARTITION_COUNT: u16 = 271;
@@ -41,8 +40,9 @@ pub fn partition_of_hash(hash: u64, partition_count: u16) -> PartitionId {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::KeyRef;
+
     use super::*;
-    use crate::types::KeyRef;
 
     #[test]
     fn partition_depends_on_placement_alone() {

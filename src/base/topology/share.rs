@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::{NodeId, cold_sort_by_key};
+use embergrid_types::{NodeId, cold_sort_by_key};
 
 /// Assigns each item to one of its choices, so that the loads end as even as possible. An item without a
 /// choice gets no node. `loads` is updated with the assignment.

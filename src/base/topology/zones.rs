@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::NodeId;
+use embergrid_types::NodeId;
 
 /// The zones of nodes. A node without one shares its zone with no other.
 #[derive(Clone, Debug, Default)]

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_api::resource::{grant::Grant, provider::ProviderSpec};
+use embergrid_types::{Digest, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Catalog, Grant,
+    Catalog,
     change::{providers, users},
-    check_name,
 };
-use embergrid_api::resource::provider::ProviderSpec;
-use embergrid_base::types::{Digest, Result};
 
 /// The local users, with the digests of their tokens, and the providers. A provider's users are recorded
 /// again when they log in.

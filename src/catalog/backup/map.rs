@@ -6,14 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::row::enrichment::Section;
+use embergrid_types::{BindingId, Error, MapId, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use super::Metadata;
-use crate::{Binding, Map, Model, check_name, name::missing, resource::Stored};
-use embergrid_base::{
-    row::enrichment::Section,
-    types::{BindingId, Error, MapId, Result},
-};
+use crate::{Binding, Map, Model, name::missing, resource::Stored};
 
 /// The choice of one map of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ mod map;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Error, MapId, Seq};
+use embergrid_types::{Error, MapId, Seq};
 use serde::{Deserialize, Serialize};
 
 pub use self::{

@@ -5,11 +5,12 @@ use embergrid_base::row::{
     Column, Expiry, duration,
     enrichment::{Enrichment, Lookup},
     rolling_file::{Aggregate, FutureEvents, Rolling},
+    schema_file::WhenFull,
     size,
 };
 
 use super::listing;
-use crate::{Map, WhenFull};
+use crate::Map;
 
 /// One sentence for each difference between two definitions of a map.
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use embergrid_types::Error;
+
 use super::Change;
 use crate::{Authority, Catalog, Response};
-use embergrid_base::types::Error;
 
 pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) -> Change {
     match (catalog.authorities.len(), is_first) {

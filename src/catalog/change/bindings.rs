@@ -3,17 +3,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::binding::{BindingFile, BindingSpec, ModelReference, Target};
+use embergrid_definitions::expr::Predicate;
+use embergrid_types::{BindingId, Error, Result};
+
 use super::{
     jobs, listing,
     models::{check_deployed, forget_references},
     take,
 };
-use crate::{
-    Binding, BindingFile, BindingSpec, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelReference,
-    ModelVersion, Target,
-};
-use embergrid_base::types::{BindingId, Error, Result};
-use embergrid_definitions::expr::Predicate;
+use crate::{Binding, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelVersion};
 
 /// Adds or replaces a binding. [`claim_columns`] completes it.
 pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {

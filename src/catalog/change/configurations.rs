@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Error, JoinId, NodeId, Result, SupervisorTerm};
+
 use super::{Change, bump_placement, divergence, recovery, reset::fresh_replica};
 use crate::{
     Catalog, Configuration, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Member, Replica, Response, Step,
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Error, JoinId, NodeId, Result, SupervisorTerm},
 };
 
 pub(super) fn configure(catalog: &mut Catalog, changes: &[ConfigurationChange]) -> Change {

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::source::Start;
+use embergrid_types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId, Timestamp};
+
 use super::{Change, job_start};
 use crate::{
     Catalog, Connector, ConnectorCommand, MAX_FINISHED_FILES, MAX_SPLITS, NewJob, Response, RunState, Seek,
     Sink, SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
 };
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, SplitId, Timestamp};
 
 /// A copy of a connector, which is stored once a command has passed all checks.
 #[expect(clippy::large_enum_variant, reason = "it lives only for one command")]

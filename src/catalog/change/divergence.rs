@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, JoinId, NodeId, Position, Result};
+use embergrid_api::admin::Keep;
+use embergrid_types::{Error, JoinId, NodeId, Position, Result};
 
 use super::{
     Change, bump_placement,
     configurations::{check_up, no_such_role},
     reset::fresh_replica,
 };
-use crate::{Catalog, Configuration, Divergence, FormerHolder, Keep, Response, connector::GIVEN_UP};
+use crate::{Catalog, Configuration, Divergence, FormerHolder, Response, connector::GIVEN_UP};
 
 /// Promotes the copy on a node that has more than the primary. Safe because only the primary proposes this,
 /// before it serves.

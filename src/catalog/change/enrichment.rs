@@ -3,15 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::{
-    row::{
-        Kind, Schema,
-        enrichment::{Computed, Enrichment, Lookup, Section, Windows},
-        label::time_columns,
-        rolling_file::Rolling,
-    },
-    types::{Error, Result, SchemaId},
+use embergrid_base::row::{
+    Kind, Schema,
+    enrichment::{Computed, Enrichment, Lookup, Section, Windows},
+    label::time_columns,
+    rolling_file::Rolling,
 };
+use embergrid_types::{Error, Result, SchemaId};
 
 use super::{features, maps::KEEP_HINT};
 use crate::{Catalog, Map};

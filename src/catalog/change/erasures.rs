@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{JobId, MapId, Result, Timestamp},
-};
+use embergrid_api::report::job::JobState;
+use embergrid_base::mutant::Mutant;
 use embergrid_definitions::erasure::Subjects;
+use embergrid_types::{JobId, MapId, Result, Timestamp};
 
 use super::jobs::job_mut;
-use crate::{Catalog, Erasure, JobStage, JobState, JobTally, JobTask};
+use crate::{Catalog, Erasure, JobStage, JobTally, JobTask};
 
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];

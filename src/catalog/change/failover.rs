@@ -5,13 +5,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::{mutant::Mutant, topology::share};
+use embergrid_types::{NodeId, PartitionId};
+
 use super::recovery;
 use crate::{Catalog, Configuration, Inventory, Member, Replica};
-use embergrid_base::{
-    mutant::Mutant,
-    topology::share,
-    types::{NodeId, PartitionId},
-};
 
 /// The reason why a node leaves its partitions.
 #[derive(Clone, Copy)]

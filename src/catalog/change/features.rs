@@ -1,13 +1,11 @@
 //! The evolution of a map's rolling features: they are added and retired, and never changed (protocol rules
 //! 36 and 52).
 
-use embergrid_base::{
-    row::{
-        Schema,
-        rolling_file::{Feature, MAX_FEATURES, Rolling},
-    },
-    types::{Error, Result, SchemaId, cold_sort_by_key},
+use embergrid_base::row::{
+    Schema,
+    rolling_file::{Feature, MAX_FEATURES, Rolling},
 };
+use embergrid_types::{Error, Result, SchemaId, cold_sort_by_key};
 
 /// The most features that a map has ever had. Each retired one takes a byte or two of every window state and
 /// event.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Error, NodeId, Result};
+
 use super::{Change, bump_placement};
 use crate::{Catalog, Configuration, FormerHolder, Response};
-use embergrid_base::types::{Error, NodeId, Result};
 
 pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     check(catalog, node)?;

@@ -2,18 +2,19 @@
 
 use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
 
+use embergrid_api::report::job::JobState;
+use embergrid_definitions::{expr::is_same_sql, rolling::Horizons};
+use embergrid_types::{BindingId, Error, JobId, MapId, Result, unversioned};
+
 use super::{
     Change, check_limit, erasures,
     jobs::{self, active},
     take,
 };
 use crate::{
-    Catalog, Findings, Job, JobStage, JobState, JobTally, JobTask, MAX_BACKTEST_BYTES,
-    MAX_BACKTESTS_OF_A_USER, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MAX_VERIFICATIONS_OF_A_MAP,
-    Map, NewJob, RowUpdate,
+    Catalog, Findings, Job, JobStage, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_BACKTESTS_OF_A_USER,
+    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MAX_VERIFICATIONS_OF_A_MAP, Map, NewJob, RowUpdate,
 };
-use embergrid_base::types::{BindingId, Error, JobId, MapId, Result, unversioned};
-use embergrid_definitions::{expr::is_same_sql, rolling::Horizons};
 
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     let map = catalog.map(&new.map)?.clone();

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use super::Change;
-use crate::{
-    Catalog, Job, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, Response, RowUpdate, UserId,
-};
-use embergrid_base::types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
+use embergrid_api::report::job::JobState;
 use embergrid_definitions::rolling::Horizons;
+use embergrid_types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
+
+use super::Change;
+use crate::{Catalog, Job, JobChange, JobPart, JobStage, JobTally, JobTask, Response, RowUpdate, UserId};
 
 /// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost
 /// its positions with the rows, so none is updated twice (protocol rule 83). A rebuild may have read rows

@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use embergrid_api::resource::{Spec, map::MapSpec};
-use embergrid_base::{
-    row::{
-        Column, Kind, Schema,
-        latest::{Latest, SILENT},
-        schema_file::MapFile,
-    },
-    types::{Error, KeyKind, Result, SchemaId},
+use embergrid_base::row::{
+    Column, Kind, Schema,
+    latest::{Latest, SILENT},
+    schema_file::MapFile,
 };
+use embergrid_types::{Error, KeyKind, Result, SchemaId};
 
 use super::maps;
 use crate::{Catalog, Map};

@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{check_limit, enrichment, features, jobs, latest, take};
-use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
-use embergrid_base::{
-    row::{Column, Expiry, MAX_NAME_BYTES, Schema},
-    types::{Error, KeyKind, MapId, Result, SchemaId},
-};
+use embergrid_base::row::{Column, Expiry, MAX_NAME_BYTES, Schema, schema_file::MapFile};
 use embergrid_definitions::{
     enrich::{Enricher, with_columns, with_event_columns},
     rolling::with_features,
 };
+use embergrid_types::{Error, KeyKind, MapId, Result, SchemaId};
+
+use super::{check_limit, enrichment, features, jobs, latest, take};
+use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapKind};
 
 /// The hint for a setting that cannot change.
 pub(super) const KEEP_HINT: &str =

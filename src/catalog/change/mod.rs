@@ -31,12 +31,13 @@ mod sessions;
 pub(super) mod tests;
 pub(super) mod users;
 
+use embergrid_api::resource::{Outcome, Spec, model::ModelSpec};
+use embergrid_types::{CatalogVersion, Error, PlacementVersion, Result};
+
 use super::{
     Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced,
     rollout::revision_log,
 };
-use embergrid_api::resource::{Outcome, Spec, model::ModelSpec};
-use embergrid_base::types::{CatalogVersion, Error, PlacementVersion, Result};
 
 /// The response, and whether the catalog's version increases.
 type Change = Result<(Response, bool)>;

@@ -5,14 +5,15 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::{Spec, binding::BindingSpec, model::check_alias};
+use embergrid_types::{Class, Error, MapId, Result, check_name};
+
 use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::{
     Action, Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, ShareCounts, User, VersionReference, check_name, model::VersionOrigin,
-    name::referenced, rollout::revision_log,
+    OutputSignature, Response, ShareCounts, User, VersionReference, model::VersionOrigin, name::referenced,
+    rollout::revision_log,
 };
-use embergrid_api::resource::{Spec, binding::BindingSpec, model::check_alias};
-use embergrid_base::types::{Class, Error, MapId, Result};
 
 /// The most features of a model's inputs, or elements of its outputs.
 const MAX_ELEMENTS: usize = 65_536;

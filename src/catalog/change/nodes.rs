@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_base::{mutant::Mutant, topology::Loads};
+use embergrid_types::{Epoch, Error, Generation, Incarnation, NodeId, Result, SupervisorTerm, check_name};
+
 use super::{
     Change, bump_placement,
     failover::{Cause, fail_over},
@@ -9,13 +13,8 @@ use super::{
     restarts, users,
 };
 use crate::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
-    MemberState, Node, Response, check_name,
-};
-use embergrid_base::{
-    mutant::Mutant,
-    topology::Loads,
-    types::{Epoch, Error, Generation, Incarnation, NodeId, Result, SupervisorTerm},
+    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Inventory, MAX_NODES, Member, MemberState,
+    Node, Response,
 };
 
 pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {

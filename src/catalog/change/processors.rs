@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::{Spec, model::check_alias, processor::ProcessorSpec};
+use embergrid_types::{Error, Result, check_name};
+
 use super::{Change, check_limit, jobs};
 use crate::{
     Blob, Catalog, MAX_ALIASES, MAX_PROCESSOR_BYTES, MAX_PROCESSOR_VERSIONS, ProcessorVersion, Response,
-    check_name, processor::Processor,
+    processor::Processor,
 };
-use embergrid_api::resource::{Spec, model::check_alias, processor::ProcessorSpec};
-use embergrid_base::types::{Error, Result};
 
 /// Adds a version, unless the highest one has this module. So a repeated deploy changes nothing.
 pub(super) fn add(catalog: &mut Catalog, name: &str, module: Blob, alias: Option<&str>) -> Change {

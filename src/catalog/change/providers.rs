@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_types::{Class, Error, Result};
+
 use super::{Change, check_limit, take, users};
 use crate::{
     Catalog, MAX_PROVIDER_USERS, MAX_PROVIDERS, Provider, Response, User, UserClaims, UserId, name::unknown,
     provider::ProviderUser,
 };
-use embergrid_api::resource::provider::ProviderSpec;
-use embergrid_base::types::{Class, Error, Result};
 
 /// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other
 /// users.

@@ -3,10 +3,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, NodeId, Result, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, NodeId, Result, Seq};
 
 use super::reset::{fresh_replica, renewed};
 use crate::{Catalog, Configuration, FormerHolder, FoundReplica, GenerationStart, Integrity, Offer};
@@ -114,7 +112,7 @@ pub(super) fn next_start(held: &Configuration, offer: Offer) -> GenerationStart 
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::{Epoch, Generation, JoinId};
+    use embergrid_types::{Epoch, Generation, JoinId};
 
     use super::*;
     use crate::Replica;

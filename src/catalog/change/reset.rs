@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_types::{Epoch, Error, Generation, JoinId, NodeId};
+
 use super::{Change, bump_placement, recovery::next_start};
 use crate::{Catalog, Configuration, Offer, Replica, Response, connector::GIVEN_UP};
-use embergrid_base::types::{Epoch, Error, Generation, JoinId, NodeId};
 
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let up = catalog.up();

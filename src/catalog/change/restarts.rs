@@ -1,11 +1,13 @@
 //! The beginning and the end of a planned restart (protocol rule 48).
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::NodeId;
+
 use super::{
     Change, bump_placement,
     nodes::{drain, member_at},
 };
 use crate::{Catalog, Member, Response, Restart};
-use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is
 /// stopping too.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Class, Error, MapId, Result, Seq};
+use embergrid_types::{Class, Error, MapId, Result, Seq};
 
 use super::{
     Change, bump_placement,

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::{Spec, binding::BindingSpec, map::MapSpec};
+use embergrid_types::{BindingId, Error, MapId, Result};
+
 use super::{bindings, check_limit, maps, take};
 use crate::{
     Binding, Catalog, MAX_MAPS, MAX_MODELS, Map, MapMetadata, Model, RestoredMap, Restoring, kinds,
     rollout::revision_log,
 };
-use embergrid_api::resource::{Spec, binding::BindingSpec, map::MapSpec};
-use embergrid_base::types::{BindingId, Error, MapId, Result};
 
 /// Adds the map with its bindings and the model versions that the cluster lacks, and opens the restore.
 pub(super) fn begin(

@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
-use super::{Change, bindings, listing};
-use crate::{
-    Binding, BindingFile, BindingSpec, Candidate, Catalog, Response, RolloutChange, RolloutCommand,
-    rollout::revision_log::{self, Actor, Event},
-};
 use embergrid_api::resource::{
     Spec,
+    binding::{BindingFile, BindingSpec},
     rollout::{CandidateSource, Percent, RolloutAction},
 };
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Result, Timestamp},
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, Result, Timestamp};
+
+use super::{Change, bindings, listing};
+use crate::{
+    Binding, Candidate, Catalog, Response, RolloutChange, RolloutCommand,
+    rollout::{
+        revision_log,
+        revision_log::{Actor, Event},
+    },
 };
 
 pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {

@@ -1,11 +1,10 @@
 //! Session ids, granted in blocks.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, SessionId};
+
 use super::Change;
 use crate::{Catalog, MAX_SESSION_BLOCK, Response};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, SessionId},
-};
 
 pub(super) fn grant(catalog: &mut Catalog, count: u32) -> Change {
     if !(1..=MAX_SESSION_BLOCK).contains(&count) {

@@ -2,12 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_types::{Class, Digest, Error, Result, Timestamp};
+
 use super::{Change, check_limit, jobs, take};
 use crate::{
-    Catalog, ChangeSet, Command, ConnectorCommand, Grant, Job, JobChange, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS,
+    Catalog, ChangeSet, Command, ConnectorCommand, Job, JobChange, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS,
     MAX_USERS, NewJob, PreviousToken, Response, User, UserId, name::missing,
 };
-use embergrid_base::types::{Class, Digest, Error, Result, Timestamp};
 
 /// Changes the grants of a user, or adds one with this token. [`check_administrator`] completes it.
 pub(crate) fn apply(

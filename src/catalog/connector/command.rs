@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::source::Start;
+use embergrid_types::{ConnectorId, Error, NodeId, Offset, SplitId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Connector, Split};
 use crate::UserId;
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{ConnectorId, Error, NodeId, Offset, SplitId, Timestamp};
 
 /// A change of one connector's state, by a user or by its task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

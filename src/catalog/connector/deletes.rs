@@ -1,7 +1,8 @@
 //! The effect that a delete at the origin of a source has on its map (protocol rule 97).
 
-use crate::Map;
 use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
+
+use crate::Map;
 
 /// The effect of a source's deletes and tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

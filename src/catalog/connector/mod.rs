@@ -12,6 +12,12 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::{
+    connection::ConnectionSpec,
+    sink::SinkSpec,
+    source::{SourceSpec, Start},
+};
+use embergrid_types::{ConnectorId, Error, Generation, MapId, Offset, Result, SplitId};
 use serde::{Deserialize, Serialize};
 
 use self::reread::RereadRules;
@@ -22,12 +28,6 @@ pub use self::{
     placement::ConnectorSupport,
 };
 use super::{Catalog, name::unknown};
-use embergrid_api::resource::{
-    connection::ConnectionSpec,
-    sink::SinkSpec,
-    source::{SourceSpec, Start},
-};
-use embergrid_base::types::{ConnectorId, Error, Generation, MapId, Offset, Result, SplitId};
 
 /// The most open splits of a source.
 pub const MAX_SPLITS: usize = 1024;

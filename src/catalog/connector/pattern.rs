@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::MAX_FINISHED_FILES;
 use embergrid_api::resource::sink::SinkSpec;
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
+
+use super::MAX_FINISHED_FILES;
 
 /// The most directory levels that `**` descends.
 const MAX_DEPTH: usize = 32;

@@ -4,15 +4,15 @@
 //! primary. So it fails over and is rebalanced with that partition. Splits that are merged share the home
 //! partition of their source.
 
-use serde::{Deserialize, Serialize};
-
-use super::{Connector, Seek, Sink, SinkStart, Source};
-use crate::{Catalog, Map, Member, RunState};
 use embergrid_api::resource::{
     connection::{ConnectionSpec, FilesConnection},
     source::{Order, WriteMode},
 };
-use embergrid_base::types::{NodeId, SplitId};
+use embergrid_types::{NodeId, SplitId};
+use serde::{Deserialize, Serialize};
+
+use super::{Connector, Seek, Sink, SinkStart, Source};
+use crate::{Catalog, Map, Member, RunState};
 
 /// The connectors that a node can run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

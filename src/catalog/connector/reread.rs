@@ -1,14 +1,13 @@
 //! The rules for sources that read old records, or re-read records that a map has seen.
 
-use crate::Map;
 use embergrid_api::resource::{
     connection::ConnectionSpec,
     source::{SourceSpec, Start, WriteMode},
 };
-use embergrid_base::{
-    row::duration,
-    types::{Error, Result},
-};
+use embergrid_base::row::duration;
+use embergrid_types::{Error, Result};
+
+use crate::Map;
 
 /// The re-read rules of a source, which depend on the map that it writes and the connection that it reads.
 pub(crate) struct RereadRules<'a> {

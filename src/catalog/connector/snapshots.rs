@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::source::WriteMode;
+use embergrid_types::{MapId, Timestamp};
+
 use super::Source;
 use crate::{Catalog, Job, JobTask, Map, NewJob, change::listing};
-use embergrid_api::resource::source::WriteMode;
-use embergrid_base::types::{MapId, Timestamp};
 
 impl Map {
     /// The number of columns that clients and sources write. It never falls.

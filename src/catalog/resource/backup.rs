@@ -5,15 +5,16 @@ use std::{
     sync::Arc,
 };
 
-use super::{ChangeSet, Definition, KindInfo, Need, connection::check_members, kind::Kind};
-use crate::{Action, BackupSchedule, Catalog, MAX_BACKUP_SCHEDULES, change::check_limit, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
     backup::{BackupSpec, BackupStatus},
     cadence::Cadence,
     connection::ConnectionSpec,
 };
-use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_types::{Error, Result, Timestamp};
+
+use super::{ChangeSet, Definition, KindInfo, Need, connection::check_members, kind::Kind};
+use crate::{Action, BackupSchedule, Catalog, MAX_BACKUP_SCHEDULES, change::check_limit, name::unknown};
 
 impl Kind for BackupSpec {
     const INFO: KindInfo = KindInfo {

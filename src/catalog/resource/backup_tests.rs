@@ -1,8 +1,9 @@
 //! Backup schedules, the connections that they use, and restored resources.
 
+use embergrid_types::Timestamp;
+
 use super::connector_tests::{apply, founded, parse};
 use crate::{Catalog, Command, CompleteBackup, MapTarget, RestoreStep};
-use embergrid_base::types::Timestamp;
 
 const SCHEDULE: &str = "
 [connection.vault]

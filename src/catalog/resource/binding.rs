@@ -2,21 +2,22 @@
 
 use std::sync::Arc;
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
-use crate::{
-    Action, Binding, BindingFile, Candidate, Catalog, Command, RULE_ORDER,
-    change::{bindings, listing},
-};
 use embergrid_api::resource::{
     Json, Spec, SpecError,
-    binding::{BindingSpec, BindingStatus},
+    binding::{BindingFile, BindingSpec, BindingStatus},
     decision::DecisionSpec,
     diff,
     map::MapSpec,
     model::ModelSpec,
     rollout::RolloutSpec,
 };
-use embergrid_base::types::{Result, Timestamp};
+use embergrid_types::{Result, Timestamp};
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use crate::{
+    Action, Binding, Candidate, Catalog, Command, RULE_ORDER,
+    change::{bindings, listing},
+};
 
 impl Kind for BindingSpec {
     const INFO: KindInfo = KindInfo {

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use super::{Need, ResourceKind, kind::Kind, kind_named, kinds, neighbours};
-use crate::{Catalog, Command, User, UserId, change::models};
 use embergrid_api::resource::{
     Applied, Json, Outcome, Source, Spec, Syntax, Target, declarations, map::MapSpec,
 };
-use embergrid_base::types::{
+use embergrid_types::{
     CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
     cold_sort_by_key,
     topological::{depths, format_cycle},
 };
+use serde::{Deserialize, Serialize};
+
+use super::{Need, ResourceKind, kind::Kind, kind_named, kinds, neighbours};
+use crate::{Catalog, Command, User, UserId, change::models};
 
 /// The most resources in one apply, and the most documents.
 pub const MAX_APPLIED_RESOURCES: usize = 1024;

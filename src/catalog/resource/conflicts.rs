@@ -4,13 +4,14 @@
 
 use std::{cell::LazyCell, collections::BTreeSet, path::Path};
 
-use crate::{Catalog, Pattern, Sink};
 use embergrid_api::resource::{
     connection::ConnectionSpec,
     sink::{Removals, SinkSpec, Updates},
     source::{SourceSpec, WriteMode},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
+
+use crate::{Catalog, Pattern, Sink};
 
 /// Refuses a source that closes a feedback loop.
 pub(super) fn check_source(catalog: &Catalog, source: &SourceSpec) -> Result<()> {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::{
+    Spec, SpecError,
+    connection::{ConnectionSpec, ConnectionStatus, FilesConnection},
+};
+use embergrid_types::{Error, Result, Timestamp, shown_name};
+
 use super::{ChangeSet, Definition, KindInfo, Need, backup, connector, kind::Kind};
 use crate::{
     Action, Catalog, MAX_CONNECTIONS,
     change::{check_limit, listing},
 };
-use embergrid_api::resource::{
-    Spec, SpecError,
-    connection::{ConnectionSpec, ConnectionStatus, FilesConnection},
-};
-use embergrid_base::types::{Error, Result, Timestamp, shown_name};
 
 impl Kind for ConnectionSpec {
     const INFO: KindInfo =

@@ -4,6 +4,13 @@
 //! its connection and its topic, table or path for life, because its position means nothing elsewhere. Any
 //! other change restarts its tasks from that position, and lets it run again if it has failed.
 
+use embergrid_api::resource::{
+    Spec,
+    connection::ConnectionSpec,
+    connector::{ConnectorState, ConnectorStatus},
+    map::MapSpec,
+};
+use embergrid_types::{ConnectorId, Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{Need, connection::check_members, dead_letters, sink, source};
@@ -12,13 +19,6 @@ use crate::{
     change::check_limit,
     connector::{Connectors, NEEDS_RESET},
 };
-use embergrid_api::resource::{
-    Spec,
-    connection::ConnectionSpec,
-    connector::{ConnectorState, ConnectorStatus},
-    map::MapSpec,
-};
-use embergrid_base::types::{ConnectorId, Error, Result};
 
 /// The validated spec of a source or a sink.
 #[derive(Serialize, Deserialize)]

@@ -1,14 +1,15 @@
 use std::collections::BTreeMap;
 
+use embergrid_api::resource::{Source, source::Start, toml_file};
+use embergrid_types::{
+    Class, Digest, Epoch, Error, Generation, NodeId, Offset, PartitionId, Position, Result, Seq, Timestamp,
+};
+
 use super::{ChangeSet, kind_named, kinds, resource_events};
 use crate::{
     Catalog, Checkpoint, Command, ConnectorCommand, ConnectorSupport, Durability, Founding, Integrity,
     Inventory, MAX_FINISHED_FILES, MAX_SPLITS, Need, Node, Offer, Response, RestoreStep, RunState, Seek,
     SinkStart, Split, SplitChange, Step, TaskId, User,
-};
-use embergrid_api::resource::{Source, source::Start, toml_file};
-use embergrid_base::types::{
-    Class, Digest, Epoch, Error, Generation, NodeId, Offset, PartitionId, Position, Result, Seq, Timestamp,
 };
 
 const MAP: &str = "

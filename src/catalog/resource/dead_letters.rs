@@ -1,15 +1,14 @@
 //! The map `NAME-dead` of a connector, whose rows are dead letters.
 
-use super::{kind::Kind, kinds};
-use crate::{Catalog, Connector, MAX_NAME_CHARS, Map, change::maps};
 use embergrid_api::resource::{
     Spec,
     map::{ColumnSpec, KeySpec, MapSpec},
 };
-use embergrid_base::{
-    row,
-    types::{Error, KeyKind, MapId, Result},
-};
+use embergrid_base::row;
+use embergrid_types::{Error, KeyKind, MAX_NAME_CHARS, MapId, Result};
+
+use super::{kind::Kind, kinds};
+use crate::{Catalog, Connector, Map, change::maps};
 
 const SUFFIX: &str = "-dead";
 

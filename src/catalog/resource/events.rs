@@ -1,8 +1,9 @@
 //! Log lines for the resources that differ between two catalogs.
 
+use embergrid_api::resource::Outcome;
+
 use super::{ResourceKind, kinds};
 use crate::{Catalog, Connector, RunState};
-use embergrid_api::resource::Outcome;
 
 /// One line for each resource that was created, changed or deleted, and for each connector in a new state.
 /// None if `before` is not founded, as at a node that joins.

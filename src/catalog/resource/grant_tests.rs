@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::Timestamp;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use super::{
     scope_tests::{founded, may_apply, user},
 };
 use crate::{Catalog, Command, sample_version};
-use embergrid_base::types::Timestamp;
 
 /// The fields that hold no expression and refer to nothing that has grants of its own, by the path of their
 /// table.

@@ -2,13 +2,13 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
+use embergrid_api::resource::{Applied, Declaration, Json, Outcome, Resource, Spec, SpecError, Syntax, diff};
+use embergrid_types::{Result, Timestamp};
 use schemars::{Schema, SchemaGenerator};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{ChangeSet, Definition};
 use crate::{Action, Catalog, name::unknown};
-use embergrid_api::resource::{Applied, Declaration, Json, Outcome, Resource, Spec, SpecError, Syntax, diff};
-use embergrid_base::types::{Result, Timestamp};
 
 /// The behaviour of one kind, implemented for its spec. All functions are deterministic: every node runs
 /// them.

@@ -1,13 +1,14 @@
 //! The life of a latest map in the catalog.
 
+use embergrid_api::resource::toml_file;
+use embergrid_types::{KeyKind, Timestamp};
+
 use super::{
     connector_tests::apply,
     kind_named,
     scope_tests::{founded, may_apply},
 };
 use crate::{Catalog, Command, JobTask, NewJob, RowUpdate};
-use embergrid_api::resource::toml_file;
-use embergrid_base::types::{KeyKind, Timestamp};
 
 const READINGS: &str = "[map.readings]
 key = { name = 'id', type = 'i64', affinity = 'device' }

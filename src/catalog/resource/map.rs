@@ -2,18 +2,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind, neighbours};
-use crate::{
-    Action, Catalog, Command, JobTask, Map, MapFile, NewJob,
-    change::{alterations, job_start, latest, maps},
-};
 use embergrid_api::resource::{
     Spec, SpecError,
     map::{MapSpec, MapStatus},
 };
-use embergrid_base::{
-    row::{ORIGIN_PREFIX, enrichment::Lookup},
-    types::{Result, Timestamp},
+use embergrid_base::row::{ORIGIN_PREFIX, enrichment::Lookup, schema_file::MapFile};
+use embergrid_types::{Result, Timestamp};
+
+use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind, neighbours};
+use crate::{
+    Action, Catalog, Command, JobTask, Map, NewJob,
+    change::{alterations, job_start, latest, maps},
 };
 
 impl Kind for MapSpec {

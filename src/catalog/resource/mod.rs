@@ -47,6 +47,8 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use embergrid_api::resource::{self, unknown_kind};
+use embergrid_types::{Class, Error, MapId, Result};
 use serde::{Deserialize, Serialize};
 
 use self::kind::erase;
@@ -60,8 +62,6 @@ use super::{
     BackupSchedule, Binding, Map, Model, Processors, ShareCounts, connector::Connectors,
     rollout::revision_log::RevisionLogs,
 };
-use embergrid_api::resource::{self, unknown_kind};
-use embergrid_base::types::{Class, Error, MapId, Result};
 
 /// All kinds, each after those that it depends on.
 pub fn kinds() -> &'static [&'static dyn ResourceKind] {

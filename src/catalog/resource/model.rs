@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::{
+    SpecError,
+    model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus},
+};
+use embergrid_types::{Result, Timestamp};
+
 use super::{
     ChangeSet, Definition, KindInfo, Need,
     kind::Kind,
@@ -11,11 +17,6 @@ use crate::{
     Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
     change::models,
 };
-use embergrid_api::resource::{
-    SpecError,
-    model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus},
-};
-use embergrid_base::types::{Result, Timestamp};
 
 impl Kind for ModelSpec {
     const INFO: KindInfo = KindInfo {

@@ -6,14 +6,15 @@
 
 use std::{cell::LazyCell, path::Path};
 
-use super::{Need, conflicts::target_in};
-use crate::{Action, Catalog, Connector, Map, Pattern};
 use embergrid_api::resource::{
     connector::ConnectorAction,
     sink::SinkSpec,
     source::{SourceSpec, Start},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
+
+use super::{Need, conflicts::target_in};
+use crate::{Action, Catalog, Connector, Map, Pattern};
 
 /// The name of a neighbour, and the action on its map.
 type Neighbour<'a> = (&'a str, Action<'a>);

@@ -1,18 +1,21 @@
 //! The jobs and connectors of a user who is removed, or loses a grant.
 
+use embergrid_api::{
+    report::job::{
+        JobState,
+        JobState::{Paused, Running},
+    },
+    resource::connector::ConnectorAction,
+};
+use embergrid_types::{Class, Digest, JobId, Timestamp};
+
 use super::{
     ChangeSet,
     connector_tests::{apply, parse},
     kind_named,
     scope_tests::founded,
 };
-use crate::{
-    Catalog, Command, ConnectorCommand, JobChange,
-    JobState::{self, Paused, Running},
-    JobTask, NewJob, Response, RowUpdate, UserId,
-};
-use embergrid_api::resource::connector::ConnectorAction;
-use embergrid_base::types::{Class, Digest, JobId, Timestamp};
+use crate::{Catalog, Command, ConnectorCommand, JobChange, JobTask, NewJob, Response, RowUpdate, UserId};
 
 fn add(catalog: &mut Catalog, name: &str) -> Option<UserId> {
     catalog

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::{
+    SpecError,
+    processor::{ModuleStatus, ProcessorSpec, ProcessorStatus},
+};
+use embergrid_types::{Result, Timestamp};
+
 use super::{
     ChangeSet, Definition, KindInfo, Need,
     kind::Kind,
     versions::{Versions, alias_list, check_aliases},
 };
 use crate::{Action, Catalog, ProcessorVersion, change::processors, processor::Processor};
-use embergrid_api::resource::{
-    SpecError,
-    processor::{ModuleStatus, ProcessorSpec, ProcessorStatus},
-};
-use embergrid_base::types::{Result, Timestamp};
 
 impl Kind for ProcessorSpec {
     const INFO: KindInfo = KindInfo {

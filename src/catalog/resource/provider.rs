@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind, user::listed};
-use crate::{Action, Catalog, Provider, change::providers};
 use embergrid_api::resource::{
     SpecError,
     provider::{ProviderSpec, ProviderStatus},
 };
-use embergrid_base::types::{Result, Timestamp, cold_sort_by_key};
+use embergrid_types::{Result, Timestamp, cold_sort_by_key};
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind, user::listed};
+use crate::{Action, Catalog, Provider, change::providers};
 
 impl Kind for ProviderSpec {
     const INFO: KindInfo = KindInfo {

@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_types::CatalogVersion;
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::CatalogVersion;
 
 /// The catalog version of the last change of each resource, by `KIND.NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

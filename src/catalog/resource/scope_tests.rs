@@ -1,9 +1,10 @@
 //! The limits of what a connector may touch: the scope of its connection, and its neighbours.
 
+use embergrid_api::resource::{connector::ConnectorAction, source::Start};
+use embergrid_types::{Digest, NodeId};
+
 use super::connector_tests::{apply, parse};
 use crate::{Catalog, ChangeSet, Command, ConnectorSupport, Founding, Node, User};
-use embergrid_api::resource::{connector::ConnectorAction, source::Start};
-use embergrid_base::types::{Digest, NodeId};
 
 const FILES: &str = "type = 'files'\ndirectory = '/data'\nshared = true";
 const KAFKA: &str = "type = 'kafka'\nbrokers = ['k:1']";

@@ -2,13 +2,6 @@
 
 use std::sync::Arc;
 
-use super::{
-    ChangeSet, Definition, KindInfo, Need, conflicts,
-    connector::{self, CheckedSpec},
-    kind::Kind,
-    neighbours,
-};
-use crate::{Action, Catalog, Map, Sink, SinkStart, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
     connection::ConnectionSpec,
@@ -16,8 +9,16 @@ use embergrid_api::resource::{
     map::MapSpec,
     sink::{Removals, SinkSpec},
 };
-use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_definitions::expr::Predicate;
+use embergrid_types::{Error, Result, Timestamp};
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need, conflicts,
+    connector::{self, CheckedSpec},
+    kind::Kind,
+    neighbours,
+};
+use crate::{Action, Catalog, Map, Sink, SinkStart, name::unknown};
 
 impl Kind for SinkSpec {
     const INFO: KindInfo = KindInfo {

@@ -1,8 +1,9 @@
 //! Backfills and the snapshots of tables.
 
+use embergrid_types::{NodeId, Timestamp};
+
 use super::connector_tests::{apply, parse};
 use crate::{Catalog, Command, ConnectorCommand, ConnectorSupport, Founding, Job, Node, TaskId};
-use embergrid_base::types::{NodeId, Timestamp};
 
 const RESOURCES: &str = "
 [map.pay]

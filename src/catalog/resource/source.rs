@@ -5,13 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    ChangeSet, Definition, KindInfo, Need, conflicts,
-    connector::{self, CheckedSpec},
-    kind::Kind,
-    neighbours,
-};
-use crate::{Action, Catalog, DeleteEffect, Map, Seek, Source, name::unknown};
 use embergrid_api::resource::{
     Spec, SpecError,
     connection::ConnectionSpec,
@@ -19,11 +12,17 @@ use embergrid_api::resource::{
     map::MapSpec,
     source::{Encoding, SourceSpec, WriteMode},
 };
-use embergrid_base::{
-    row::label::BoolLabel,
-    types::{Error, Result, Timestamp, shown_name},
-};
+use embergrid_base::row::label::BoolLabel;
 use embergrid_definitions::expr::{RecordExpr, compiled_bytes};
+use embergrid_types::{Error, Result, Timestamp, shown_name};
+
+use super::{
+    ChangeSet, Definition, KindInfo, Need, conflicts,
+    connector::{self, CheckedSpec},
+    kind::Kind,
+    neighbours,
+};
+use crate::{Action, Catalog, DeleteEffect, Map, Seek, Source, name::unknown};
 
 /// The memory of all compiled expressions of a source: enough for a hundred with regular expressions.
 const MAX_EXPRESSION_BYTES: usize = 8 << 20;

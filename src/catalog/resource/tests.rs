@@ -1,9 +1,10 @@
+use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
+use embergrid_types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
+
 use super::{ChangeSet, MAX_APPLIED_RESOURCES, kinds, resource_events};
 use crate::{
     Catalog, Command, Founding, JobChange, JobTask, NewJob, Node, Response, change::tests::metadata::version,
 };
-use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
-use embergrid_base::types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
 
 const ALL: &str = "
 [user.app]
@@ -117,7 +118,7 @@ fn a_set_with_one_error_changes_nothing() {
 fn the_hint_for_an_ended_backfill_names_its_command() {
     let mut catalog = defined();
     let job = JobId(1);
-    let at = embergrid_base::types::Timestamp(0);
+    let at = embergrid_types::Timestamp(0);
     apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
     catalog.apply(&Command::Job(job, JobChange::Cancel(None), at)).unwrap();
     let error = catalog.apply(&Command::Job(job, JobChange::Resume(None), at)).unwrap_err();
@@ -127,7 +128,7 @@ fn the_hint_for_an_ended_backfill_names_its_command() {
 #[test]
 fn a_request_to_join_a_backfill_that_has_just_ended_starts_another() {
     let mut catalog = defined();
-    let at = embergrid_base::types::Timestamp(0);
+    let at = embergrid_types::Timestamp(0);
     apply(&mut catalog, &ALL.replace("['1h', '7d']", "['7d', '2w']")).unwrap();
     catalog.apply(&Command::Job(JobId(1), JobChange::Cancel(None), at)).unwrap();
     let join = NewJob::new("screening", JobTask::Backfill { features: Vec::new(), recompute: false }, at);

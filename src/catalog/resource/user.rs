@@ -2,13 +2,18 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
-use crate::{Action, Catalog, Command, Grant, Job, JobState, User, change::users};
-use embergrid_api::resource::{
-    SpecError,
-    user::{UserSpec, UserStatus},
+use embergrid_api::{
+    report::job::JobState,
+    resource::{
+        SpecError,
+        grant::Grant,
+        user::{UserSpec, UserStatus},
+    },
 };
-use embergrid_base::types::{Digest, Result, Timestamp};
+use embergrid_types::{Digest, Result, Timestamp};
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use crate::{Action, Catalog, Command, Job, User, change::users};
 
 impl Kind for UserSpec {
     const INFO: KindInfo = KindInfo {

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use embergrid_api::resource::rollout::{Percent, RolloutSpec, Share};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
-use embergrid_api::resource::rollout::{Percent, RolloutSpec, Share};
-use embergrid_base::{mutant::Mutant, types::Timestamp};
 
 /// The quantile of the normal distribution for a two-sided interval of 99.9 %.
 const Z: f64 = 3.290_526_731_491_926;

@@ -7,17 +7,18 @@ pub(super) mod revision_log;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
+use embergrid_api::resource::{
+    binding::{BindingFile, BindingSpec},
+    rollout::{CandidateSource, CandidateStatus, Percent, RolloutAction, RolloutSpec},
+};
+use embergrid_types::{Error, Result, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     guard::{GuardCounts, GuardVerdict},
     outcome::OutcomeCounts,
 };
-use super::{Binding, BindingFile, BindingSpec, Catalog, Command};
-use embergrid_api::resource::rollout::{
-    CandidateSource, CandidateStatus, Percent, RolloutAction, RolloutSpec,
-};
-use embergrid_base::types::{Error, Result, Timestamp, shown_name};
+use super::{Binding, Catalog, Command};
 
 /// A revision that is tried beside the stable one. A map has at most one, so that a difference has one cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,11 @@
 //! Disk faults (protocol rule 49): a node whose disk stays full or hangs leaves its partitions until the disk
 //! is well.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::NodeId;
+
 use super::LeaderEnv;
 use crate::{Command, Configuration, Member};
-use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// The command that is due for the disk of some node.
 pub(super) fn due(env: &LeaderEnv<'_>) -> Option<Command> {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Incarnation, NodeId};
+
 use super::{Beacon, DiskUse, Headroom, Settings};
 use crate::{AdaptiveTimeout, Catalog, Member};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Incarnation, NodeId},
-};
 
 /// After this time without heartbeats from a node, this one says that it does not hear it, even if the
 /// configured timeout is longer. That node's own timeout only begins then, so a node that does not receive

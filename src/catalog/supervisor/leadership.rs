@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{NodeId, PartitionId, Result, SupervisorTerm};
+
 use super::{
     Effect, LeaderEnv, ProposalId, Settings, disks, fills,
     lease_table::LeaseTable,
@@ -12,10 +15,6 @@ use super::{
     transfer_budget::TransferBudget,
 };
 use crate::{Command, Format, Member, Response};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{NodeId, PartitionId, Result, SupervisorTerm},
-};
 
 /// An upgrade waits so long for a node of the older release that is down. Then the node has to be upgraded to
 /// return.

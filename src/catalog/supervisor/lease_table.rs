@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::NodeId;
+
 use super::{Effect, Grant, LeaderEnv, failure_detector::ReceivedHeartbeat};
-use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// The leases that were granted, and the quorum confirmation that the next ones wait for.
 #[derive(Debug, Default)]

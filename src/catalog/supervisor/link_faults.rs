@@ -6,9 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::NodeId;
+
 use super::{LeaderEnv, NetworkLink};
 use crate::{Command, Member};
-use embergrid_base::{mutant::Mutant, types::NodeId};
 
 /// The interval at which the leader chooses the nodes to drain.
 const CHECK_INTERVAL_US: u64 = 200_000;

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_types::{Incarnation, NodeId, PlacementVersion, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{MemoryUse, Reach};
 use crate::{Catalog, Command, Response};
-use embergrid_base::types::{Incarnation, NodeId, PlacementVersion, Result};
 
 /// An event that a supervisor handles.
 ///

@@ -36,6 +36,8 @@ mod transfer_budget;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{NodeId, Now};
 pub use link_monitor::NetworkLink;
 pub use memory::{DiskUse, Headroom, MemoryUse};
 pub use memory_owner::{BytesByOwner, MemoryOwner};
@@ -48,10 +50,6 @@ use self::{
     placement_index::PlacementIndex, restart_timer::RestartTimer,
 };
 use super::{Catalog, Member};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{NodeId, Now},
-};
 
 /// The supervisor of one node.
 #[derive(Debug)]

@@ -1,8 +1,10 @@
 //! Rebalancing: spreads partitions evenly over the nodes, and empties the nodes that are draining.
 
+use embergrid_base::topology::Move;
+use embergrid_types::NodeId;
+
 use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::{Configuration, ConfigurationChange};
-use embergrid_base::{topology::Move, types::NodeId};
 
 /// The next steps of moves: to begin, continue or finish them within the limits for the cluster and for each
 /// node. Missing replicas are filled first, and no move copies anything meanwhile.

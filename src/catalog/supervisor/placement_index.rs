@@ -5,12 +5,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use embergrid_base::topology::Move;
+use embergrid_types::{NodeId, PartitionId, cold_sort_by_key};
+
 use super::returns;
 use crate::{Catalog, Configuration, Member};
-use embergrid_base::{
-    topology::Move,
-    types::{NodeId, PartitionId, cold_sort_by_key},
-};
 
 /// A catalog with the partitions and nodes that need attention. It is computed once for each version,
 /// because every heartbeat uses it.

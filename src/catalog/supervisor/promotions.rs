@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_base::topology::share;
+use embergrid_types::{NodeId, PartitionId, SupervisorTerm};
+
 use super::{LeaderEnv, lease_table::LeaseTable};
 use crate::{Configuration, ConfigurationChange, Step};
-use embergrid_base::{
-    topology::share,
-    types::{NodeId, PartitionId, SupervisorTerm},
-};
 
 /// The promotions that are safe now. Adds the nodes that lose a partition by them to `moving`.
 pub(super) fn due(

@@ -1,9 +1,9 @@
 //! The members that a node reaches, as its heartbeats report them.
 
+use embergrid_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{Catalog, MAX_NODES};
-use embergrid_base::types::NodeId;
 
 /// A set of members, as one bit for each member of a catalog in the order of their ids.
 ///

@@ -1,9 +1,10 @@
 //! Former holders return to their partitions (protocol rule 40). They are sent only what they have missed, so
 //! they come before every copy and every move.
 
+use embergrid_types::NodeId;
+
 use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::{Catalog, Configuration, ConfigurationChange, Step};
-use embergrid_base::types::NodeId;
 
 /// A former holder that could return to the partition, or is catching up.
 pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeId> {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::NodeId;
+
 use super::{LeaderEnv, placement_index::is_being_handed_over};
-use embergrid_base::types::NodeId;
 
 /// The fills and hand-overs of each node.
 pub(super) struct TransferBudget {

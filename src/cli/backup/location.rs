@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
-
-use embergrid_base::types::{Error, Result};
 use embergrid_client::{BackupDirectory, BackupReader, BackupStore};
 use embergrid_connectors::Archive;
+use embergrid_types::{Error, Result};
 
 /// The store that a command names.
 pub(crate) enum Location {

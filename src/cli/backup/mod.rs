@@ -4,11 +4,11 @@ mod location;
 mod verify;
 
 use clap::{Args, Subcommand};
+use embergrid_client::{BackupStore, BackupSummary};
 use serde_json::{Value, json};
 
 pub(super) use self::location::Location;
 use super::{command_env::CommandEnv, failure::Result, figures::bytes};
-use embergrid_client::{BackupStore, BackupSummary};
 
 /// Back up the rows, rolling feature state, definitions, models and users of a running cluster.
 ///

@@ -1,12 +1,12 @@
 //! `embergrid backup verify`
 
 use clap::Args;
+use embergrid_service::backup::{Contents, Verification};
+use embergrid_types::counted;
 use serde_json::json;
 
 use super::{Location, answer};
 use crate::{command_env::CommandEnv, failure::Result, figures::bytes};
-use embergrid_base::types::counted;
-use embergrid_service::backup::{Contents, Verification};
 
 /// Read a backup through, and count its rows. It needs no cluster.
 ///

@@ -13,14 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use embergrid_net::telemetry::cpu_us;
+use embergrid_types::{Error, Result};
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::load::Load;
 use crate::{clock::now, interrupt::Interrupt};
-use embergrid_base::types::{Error, Result};
-use embergrid_net::telemetry::cpu_us;
 
 /// The operation that each caller repeats.
 pub(super) trait Work: Send + Sync + 'static {

@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use clap::Args;
+use embergrid_client::{Map, Row};
+use embergrid_types::Error;
 
 use super::{
     drive::{Answer, Work},
@@ -10,8 +12,6 @@ use super::{
     measure, plain,
 };
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::types::{self, Error};
-use embergrid_client::{Map, Row};
 
 /// Benchmark reads from the plain map `bench`. Missing values are written first.
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ impl Work for Reads {
 }
 
 /// Treats a missing row as an error, because every key was written before the run.
-fn there(row: Option<Row>) -> types::Result<Row> {
+fn there(row: Option<Row>) -> embergrid_types::Result<Row> {
     row.ok_or_else(|| {
         Error::not_found("a value that was written is missing").hint("was the map dropped during the run?")
     })

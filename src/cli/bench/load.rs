@@ -1,9 +1,9 @@
 //! The load options that all benchmarks share.
 
 use clap::Args;
+use embergrid_types::Error;
 
 use crate::failure::{Failure, Result};
-use embergrid_base::types::Error;
 
 /// The size, concurrency and rate of a load.
 #[derive(Clone, Debug, Args)]

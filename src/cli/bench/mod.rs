@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use drive::{Work, drive};
+use load::Load;
+use report::Report;
 
 use super::{
     build_kind::warn_if_debug, command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt,
 };
-use drive::{Work, drive};
-use load::Load;
-use report::Report;
 
 mod drive;
 mod get;

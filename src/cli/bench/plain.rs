@@ -1,11 +1,11 @@
 //! The plain map that `bench set` writes and `bench get` reads.
 
 use bytes::Bytes;
+use embergrid_client::Map;
+use embergrid_types::Error;
 
 use super::load::Load;
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::types::Error;
-use embergrid_client::Map;
 
 /// The map's name.
 pub(super) const MAP: &str = "bench";

@@ -4,6 +4,9 @@ use std::{ops::Range, path::PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use embergrid_base::row::Writer;
+use embergrid_client::{Map, Put};
+use embergrid_types::{Error, Key};
 
 use super::{
     drive::{Answer, Work},
@@ -15,9 +18,6 @@ use crate::{
     failure::Result,
     rows::{self, Dialect, Format, Shape},
 };
-use embergrid_base::row::Writer;
-use embergrid_base::types::{self, Error, Key};
-use embergrid_client::{Map, Put};
 
 /// Benchmark scored writes with rows from a file. Every row is scored before it is acknowledged, even if the
 /// map already has it.
@@ -66,7 +66,7 @@ impl Score {
         };
         let lines = rows::read_path(&self.rows, Format::of(&self.rows)?, &shape)?;
         let rows = lines.map(|line| line.map(|line| (line.key, Bytes::from(line.row))).map_err(Error::from));
-        let rows: Vec<_> = rows.collect::<types::Result<_>>()?;
+        let rows: Vec<_> = rows.collect::<embergrid_types::Result<_>>()?;
         if rows.is_empty() {
             return Err(Error::invalid(format!("{}: the file has no rows", self.rows.display())).into());
         }
@@ -93,7 +93,7 @@ impl Work for Scores {
 }
 
 /// Treats an unscored row as an error, because the benchmark measures scored writes.
-fn scored(put: Put) -> types::Result<Put> {
+fn scored(put: Put) -> embergrid_types::Result<Put> {
     if put.is_scored() {
         return Ok(put);
     }

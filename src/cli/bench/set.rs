@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use clap::Args;
+use embergrid_client::Map;
 
 use super::{
     drive::{Answer, Work},
@@ -11,7 +12,6 @@ use super::{
     measure, plain,
 };
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_client::Map;
 
 /// Benchmark writes of opaque values to the plain map `bench`. The map is created if needed, and is not
 /// dropped afterwards.

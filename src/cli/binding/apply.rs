@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
+use embergrid_api::resource::{Resource, binding::BindingSpec};
 use serde_json::json;
 
 use crate::{
@@ -11,7 +11,6 @@ use crate::{
     failure::Result,
     figures::count,
 };
-use embergrid_api::resource::{Resource, binding::BindingSpec};
 
 /// Bind a model to a map, as a binding file describes: from now on, writes to the map are scored.
 ///

@@ -3,6 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use embergrid_api::{
+    admin,
+    report::comparison::{Baseline, Comparison},
+};
 
 use super::comparison_text;
 use crate::{
@@ -11,10 +15,6 @@ use crate::{
     interrupt::Interrupt,
     job::{check_outcome, follow, watch},
     params::Params,
-};
-use embergrid_api::{
-    admin,
-    report::comparison::{Baseline, Comparison},
 };
 
 /// Compare the candidate with the stable (current) revision on live writes.

@@ -1,10 +1,11 @@
 //! A comparison as tables.
 
+use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
+
 use crate::{
     figures::{count, significant},
     table::Table,
 };
-use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
 
 pub(super) fn text(report: &Comparison) -> String {
     let quality = report.quality.iter().flat_map(quality);

@@ -1,7 +1,6 @@
 //! `embergrid binding delete`
 
 use clap::Args;
-
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, delete, failure::Result};

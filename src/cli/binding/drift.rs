@@ -1,9 +1,9 @@
 //! `embergrid binding drift`
 
 use clap::Args;
+use embergrid_api::{admin, report::drift::DriftReport};
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, params::Params, table::Table};
-use embergrid_api::{admin, report::drift::DriftReport};
 
 /// Report drift: compare recent features, scores, outcomes, rules and labels with reference data.
 #[derive(Debug, Args)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use embergrid_api::resource::Resource;
 
 use crate::{command_env::CommandEnv, failure::Result, table::Table};
-use embergrid_api::resource::Resource;
 
 /// List the bindings.
 #[derive(Debug, Args)]

@@ -1,14 +1,14 @@
 //! `embergrid binding revisions`
 
 use clap::Args;
-
-use crate::{command_env::CommandEnv, failure::Result, table::Table};
 use embergrid_api::{
     admin,
     report::revisions::RevisionReport,
     resource::{Json, binding::BindingSpec, toml_section},
 };
-use embergrid_base::types::Error;
+use embergrid_types::Error;
+
+use crate::{command_env::CommandEnv, failure::Result, table::Table};
 
 /// List a binding's recent revisions (versions of its model and rules) and their status.
 #[derive(Debug, Args)]

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use embergrid_api::{
+    admin::{self, AdminCall},
+    resource::{Applied, binding::BindingStatus, rollout::Percent},
+};
 
 use crate::{
     command_env::{CommandEnv, read_text},
     failure::Result,
-};
-use embergrid_api::{
-    admin::{self, AdminCall},
-    resource::{Applied, binding::BindingStatus, rollout::Percent},
 };
 
 /// Test a candidate (a new model version or new rules) on live writes, without affecting their results.

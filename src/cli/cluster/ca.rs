@@ -1,10 +1,10 @@
 //! `embergrid cluster ca`
 
 use clap::Args;
+use embergrid_api::admin;
+use embergrid_types::Error;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_api::admin;
-use embergrid_base::types::Error;
 
 /// Print the certificate of the cluster's CA, with which clients verify its nodes.
 ///

@@ -1,7 +1,7 @@
 //! Clock warnings of `embergrid cluster status`.
 
-use embergrid_base::types::rough_duration;
 use embergrid_client::report::status::NodeStatus;
+use embergrid_types::rough_duration;
 
 /// Warnings about a node's clock, each preceded by a newline.
 pub(super) fn notices(node: &NodeStatus) -> String {
@@ -29,8 +29,9 @@ pub(super) fn notices(node: &NodeStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_client::report::status::NodeClock;
+
+    use super::*;
 
     #[test]
     fn only_clock_problems_are_reported() {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use embergrid_api::admin;
+use embergrid_client::{Client, report::status::NodeStatus};
+use embergrid_types::Error;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_api::admin;
-use embergrid_base::types::Error;
-use embergrid_client::{Client, report::status::NodeStatus};
 
 /// The interval at which the node's status is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

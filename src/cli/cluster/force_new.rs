@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use embergrid_control::Survivor;
+use embergrid_types::Error;
 use serde_json::json;
 
 use crate::{
     command_env::CommandEnv,
     failure::{Failure, Result},
 };
-use embergrid_base::types::Error;
-use embergrid_control::Survivor;
 
 /// Create a new cluster from one node's data directory, after a majority of the nodes is permanently lost.
 ///

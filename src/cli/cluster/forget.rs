@@ -1,9 +1,9 @@
 //! `embergrid cluster forget`
 
 use clap::Args;
+use embergrid_api::admin;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_api::admin;
 
 /// Remove a node that is permanently down from the cluster, its status and its alerts.
 ///

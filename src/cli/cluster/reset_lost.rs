@@ -1,10 +1,10 @@
 //! `embergrid cluster reset-lost`
 
 use clap::Args;
+use embergrid_api::admin;
+use embergrid_types::Error;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_api::admin;
-use embergrid_base::types::Error;
 
 /// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
 ///

@@ -1,9 +1,9 @@
 //! `embergrid cluster reset-time`
 
 use clap::Args;
+use embergrid_api::admin;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_api::admin;
 
 /// Set the time used for expiry and rolling features back to the present, after clocks ran ahead.
 ///

@@ -1,9 +1,9 @@
 //! `embergrid cluster resolve`
 
 use clap::{Args, ValueEnum};
+use embergrid_api::admin;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result};
-use embergrid_api::admin;
 
 /// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///

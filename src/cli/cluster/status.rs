@@ -3,6 +3,10 @@
 use std::{cmp::Ordering, collections::BTreeSet};
 
 use clap::Args;
+use embergrid_client::{
+    Client, Options,
+    report::status::{Backlog, ClusterStatus, NodeMemory, NodeStatus, PartitionStatus, PartitionSummary},
+};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use super::clock;
@@ -11,10 +15,6 @@ use crate::{
     failure::Result,
     figures::{bytes, count, duration},
     table::Table,
-};
-use embergrid_client::{
-    Client, Options,
-    report::status::{Backlog, ClusterStatus, NodeMemory, NodeStatus, PartitionStatus, PartitionSummary},
 };
 
 /// Show the nodes and how many partitions are healthy.
@@ -434,8 +434,9 @@ fn notice(partition: &PartitionStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_client::report::status::{BadLink, MapUsage, ReplicaStatus};
+
+    use super::*;
 
     #[test]
     fn a_partition_shows_the_progress_of_its_replicas() {

@@ -2,10 +2,10 @@
 
 use std::ffi::OsString;
 
+use embergrid_types::{Document, Error, Result, nearest};
 use toml::{Table, Value};
 
 use super::{Config, flags::set};
-use embergrid_base::types::{Document, Error, Result, nearest};
 
 const PREFIX: &str = "EMBERGRID_";
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
-
+use embergrid_catalog::Durability;
 use embergrid_node::runtime;
+use serde::{Deserialize, Serialize};
 
 /// Every setting of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -110,7 +110,7 @@ pub struct StorageSection {
     /// The failures that an acknowledged write survives. `off`: it is lost if all its nodes restart. `async`:
     /// it survives any process crash, but a power loss may lose the last second. `sync`: it also survives a
     /// power loss. By default `async` with a `node.data_dir`, and `off` without.
-    pub durability: Option<runtime::Durability>,
+    pub durability: Option<Durability>,
     /// Maximum age of a token from which a subscription can resume, also across restarts: `90s`, `1h`, `7d`.
     pub retain: String,
     /// Maximum size of the log that is retained for subscriptions.

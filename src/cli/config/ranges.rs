@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use embergrid_types::{Error, Result};
+
 use super::Config;
-use embergrid_base::types::{Error, Result};
 
 /// Stands for "no upper limit": larger than any real machine's resources.
 const UNLIMITED: usize = 1 << 40;

@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::file::NodeSection;
-use embergrid_base::types::{AccessToken, Error, Result};
 use embergrid_control::FirstAdministrator;
+use embergrid_types::{AccessToken, Error, Result};
+
+use super::file::NodeSection;
 
 const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node runs \
                            alone and listens on loopback only";

@@ -6,8 +6,9 @@ use std::{
     path::Path,
 };
 
+use embergrid_types::{AccessToken, Error, Result};
+
 use super::environment::Environment;
-use embergrid_base::types::{AccessToken, Error, Result};
 
 /// The variables for the cluster secret: its value, and the path of its file.
 pub(super) const SECRET: [&str; 2] = ["EMBERGRID_CLUSTER_SECRET", "EMBERGRID_CLUSTER_SECRET_FILE"];

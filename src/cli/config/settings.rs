@@ -8,6 +8,11 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::Durability;
+use embergrid_node::runtime;
+use embergrid_server::TlsOptions;
+use embergrid_service::Limits;
+use embergrid_types::{AccessToken, Error, Result, check_local_path, read_toml};
 use toml::Table;
 
 use super::{
@@ -15,10 +20,6 @@ use super::{
     file::{TelemetrySection, TlsMode, TlsSection},
     ranges, safety, secret,
 };
-use embergrid_base::types::{AccessToken, Error, Result, check_local_path, read_toml};
-use embergrid_node::runtime;
-use embergrid_server::TlsOptions;
-use embergrid_service::Limits;
 
 /// The options of each component, and the listen address.
 #[derive(Clone, Debug)]
@@ -176,15 +177,12 @@ fn check_paths(Config { node, tls, connectors, .. }: &Config) -> Result<()> {
     paths.try_for_each(|(key, path)| check_local_path(path).map_err(|error| error.within(key)))
 }
 
-fn durability(config: &Config) -> Result<runtime::Durability> {
+fn durability(config: &Config) -> Result<Durability> {
     match config.storage.durability {
-        Some(asked) if asked != runtime::Durability::Off && config.node.data_dir.is_none() => {
-            Err(Error::invalid(format!(
-                "storage.durability is `{}`, but there is no data directory",
-                asked.name()
-            ))
-            .hint("set one with `--data-dir DIR`"))
-        }
+        Some(asked) if asked != Durability::Off && config.node.data_dir.is_none() => Err(Error::invalid(
+            format!("storage.durability is `{}`, but there is no data directory", asked.name()),
+        )
+        .hint("set one with `--data-dir DIR`")),
         asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
     }
 }

@@ -1,8 +1,9 @@
 use std::{ffi::OsString, fs};
 
-use super::{Config, Exposure, Flags, LogFormat, Settings, file::TlsMode};
-use embergrid_base::types::Result;
 use embergrid_control::FirstAdministrator;
+use embergrid_types::Result;
+
+use super::{Config, Exposure, Flags, LogFormat, Settings, file::TlsMode};
 
 fn load(file: Option<&str>, environment: &[(&str, &str)], flags: Flags) -> Result<Settings> {
     let directory = tempfile::tempdir().unwrap();

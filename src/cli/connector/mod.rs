@@ -3,10 +3,9 @@
 mod text;
 
 use clap::{Args, Subcommand};
+use embergrid_api::{admin, resource::source::Start};
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_api::{admin, resource::source::Start};
-use embergrid_base::types;
 
 /// Monitor and control streams from and to other systems, such as Kafka. `embergrid apply` creates them.
 #[derive(Debug, Args)]
@@ -73,7 +72,7 @@ impl Connector {
             Command::List => {
                 let listed = client.call(admin::ListConnectors {}).await?.resources;
                 let connectors =
-                    listed.into_iter().map(text::with_status).collect::<types::Result<Vec<_>>>()?;
+                    listed.into_iter().map(text::with_status).collect::<embergrid_types::Result<Vec<_>>>()?;
                 return Ok(env.output.answer(&connectors, text::list(&connectors))?);
             }
             Command::Show { name } => {
@@ -99,7 +98,11 @@ impl Connector {
 }
 
 /// Repeats the call until all letters are tried, and adds up the counts.
-async fn retry(client: &embergrid_client::Client, name: &str, force: bool) -> types::Result<admin::Retried> {
+async fn retry(
+    client: &embergrid_client::Client,
+    name: &str,
+    force: bool,
+) -> embergrid_types::Result<admin::Retried> {
     let mut total = admin::Retried::default();
     loop {
         let part = client

@@ -1,15 +1,18 @@
 //! The status of connectors as text.
 
+use embergrid_api::{
+    admin::Retried,
+    resource::{
+        Json, Resource,
+        connector::{ConnectorLag, ConnectorStatus},
+    },
+};
+use embergrid_types::Result;
+
 use crate::{
     figures::{bytes, count, duration, whole},
     table::Table,
 };
-use embergrid_api::admin::Retried;
-use embergrid_api::resource::{
-    Json, Resource,
-    connector::{ConnectorLag, ConnectorStatus},
-};
-use embergrid_base::types::Result;
 
 /// A source or a sink, with its spec as JSON and its live status.
 type Connector = Resource<Json, ConnectorStatus>;

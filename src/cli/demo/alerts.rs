@@ -8,6 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
+use embergrid_types::{Key, KeyRef, Result};
+
 use super::{
     bundle::{DECISION, RULE, SCORE, WHY},
     check,
@@ -17,8 +20,6 @@ use super::{
     wording,
 };
 use crate::{clock::now, figures::whole};
-use embergrid_base::types::{Key, KeyRef, Result};
-use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
 
 /// The minimum interval between printed alerts.
 const SHOWN_EVERY: Duration = Duration::from_secs(3);

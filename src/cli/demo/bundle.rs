@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
 use embergrid_api::admin::Shadow;
-use embergrid_base::types::Result;
-use embergrid_client::{Client, Deployment, Map};
 #[cfg(test)]
-use embergrid_core::catalog::Manifest;
+use embergrid_catalog::Manifest;
+use embergrid_client::{Client, Deployment, Map};
+use embergrid_types::Result;
 
 /// Embeds a file, given its path within the model's version directory.
 macro_rules! version_file {

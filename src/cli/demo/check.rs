@@ -3,6 +3,11 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use embergrid_api::report::reasons::StoredReasons;
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_client::{Map, Row};
+use embergrid_engine::{Data, Format, Model, Options, Tensor};
+use embergrid_types::{Error, Result};
 use serde::Serialize;
 
 use super::{
@@ -15,13 +20,6 @@ use crate::{
     clock::now,
     payments::{Inputs, Ledger, Payment, Simulator},
 };
-use embergrid_api::report::reasons::StoredReasons;
-use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::{Error, Result},
-};
-use embergrid_client::{Map, Row};
-use embergrid_engine::{Data, Format, Model, Options, Tensor};
 
 /// The target number of payments per batch. A batch always holds all payments of its cards.
 const BATCH: usize = 1024;

@@ -3,16 +3,17 @@
 
 use std::collections::HashMap;
 
-use super::{bundle, check::Scorer, nodes::Nodes, serve::reference_week};
-use crate::payments::{Inputs, Ledger, Population, Simulator, renewals::with_renewals};
 use embergrid_api::report::drift::{DriftReport, MAJOR_FOLD_CHANGE, MAJOR_PSI};
+use embergrid_catalog::ShareCounts;
 use embergrid_client::Client;
 use embergrid_core::{
     binding::Observation,
-    catalog::ShareCounts,
     drift::{DriftBaseline, Reference, SharePlan, ShareWindows, Windows},
     partition::MapView,
 };
+
+use super::{bundle, check::Scorer, nodes::Nodes, serve::reference_week};
+use crate::payments::{Inputs, Ledger, Population, Simulator, renewals::with_renewals};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY: usize = 24;

@@ -2,9 +2,10 @@
 
 use std::iter::{self, Peekable};
 
-use crate::payments::{Payment, Population};
-use embergrid_base::types::Result;
 use embergrid_client::Map;
+use embergrid_types::Result;
+
+use crate::payments::{Payment, Population};
 
 /// The simulated days after which a fraud is reported.
 pub(super) const DELAY_DAYS: u64 = 3;

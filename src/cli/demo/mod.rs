@@ -25,8 +25,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use alerts::Alerts;
+use check::Proof;
 use clap::Args;
+use embergrid_client::Client;
+use embergrid_types::Error;
+use live::Live;
+use nodes::Nodes;
+use report::Report;
+use scale::{Pace, Scale};
+use script::{Measured, Script};
 use serde_json::json;
+use serve::Serve;
+use stream::Stream;
 
 use super::{
     build_kind::BuildKind,
@@ -37,17 +48,6 @@ use super::{
     output_file::OutputFile,
     payments::{Chargebacks, Simulator},
 };
-use alerts::Alerts;
-use check::Proof;
-use embergrid_base::types::Error;
-use embergrid_client::Client;
-use live::Live;
-use nodes::Nodes;
-use report::Report;
-use scale::{Pace, Scale};
-use script::{Measured, Script};
-use serve::Serve;
-use stream::Stream;
 
 /// The maximum duration, in seconds.
 const MAX_SECONDS: u64 = 24 * 60 * 60;

@@ -8,16 +8,16 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::{Catalog, Durability};
+use embergrid_node::runtime::{self, Grid};
+use embergrid_server::Server;
+use embergrid_service::Limits;
+use embergrid_types::{Error, PartitionId, Result};
 use ring::rand::{SecureRandom, SystemRandom};
 use tempfile::TempDir;
 
 use super::phase::Outage;
 use crate::{clock::now, config::Exposure, running::Running};
-use embergrid_base::types::{Error, PartitionId, Result};
-use embergrid_core::catalog::Catalog;
-use embergrid_node::runtime::{self, Grid};
-use embergrid_server::Server;
-use embergrid_service::Limits;
 
 /// The length of the demo cluster's random secret.
 const SECRET_BYTES: usize = 32;
@@ -51,7 +51,7 @@ impl Nodes {
             let data_dir = Some(directory.path().join(name(number)));
             let options = runtime::Options {
                 data_dir,
-                durability: runtime::Durability::Off,
+                durability: Durability::Off,
                 name: Some(name(number)),
                 peer_listen,
                 ..options.clone()

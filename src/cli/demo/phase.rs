@@ -5,13 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hdrhistogram::Histogram;
-
-use embergrid_base::{
-    topology::partition_of,
-    types::{Error, Key, PartitionId, Result},
-};
+use embergrid_base::topology::partition_of;
 use embergrid_client::Put;
+use embergrid_types::{Error, Key, PartitionId, Result};
+use hdrhistogram::Histogram;
 
 /// The result of writing a payment.
 #[derive(Debug)]
@@ -105,9 +102,10 @@ impl Outage {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::RowVersion;
+
     use super::*;
     use crate::clock::now;
-    use embergrid_base::types::RowVersion;
 
     const COUNT: u16 = 2;
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use embergrid_types::Result;
 use serde::Serialize;
 
 use super::{
@@ -20,7 +21,6 @@ use crate::{
     figures::{count, duration, whole},
     interrupt::Interrupt,
 };
-use embergrid_base::types::Result;
 
 /// The steady load as a fraction of the full-speed throughput, low enough that calls do not queue.
 const STEADY: f64 = 0.5;

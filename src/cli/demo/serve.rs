@@ -2,6 +2,9 @@
 
 use std::{ops::Range, time::Duration};
 
+use embergrid_api::admin::SetDriftReference;
+use embergrid_client::{Client, Map};
+use embergrid_types::Error;
 use serde_json::json;
 
 use super::{
@@ -22,9 +25,6 @@ use crate::{
         renewals::{LIFETIME_DAYS, with_renewals},
     },
 };
-use embergrid_api::admin::SetDriftReference;
-use embergrid_base::types::Error;
-use embergrid_client::{Client, Map};
 
 /// The simulation starts again after this many times the payments that are kept: simulated time runs faster
 /// than real time, and the grid refuses payments from the future. By then the first rows have expired.

@@ -13,6 +13,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_base::row::Schema;
+use embergrid_client::{LoadMode, LoadOptions, Map};
+use embergrid_types::{Error, Key, Result};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -23,11 +26,6 @@ use super::{
     phase::{Answer, Outage, Phase},
 };
 use crate::{clock::now, payments};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Key, Result},
-};
-use embergrid_client::{LoadMode, LoadOptions, Map};
 
 /// The maximum number of payments in flight.
 const IN_FLIGHT: usize = 128;

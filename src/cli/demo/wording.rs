@@ -1,11 +1,12 @@
 //! Stored decisions and reasons in the words of a fraud analyst.
 
-use super::bundle::DECLINE;
-use crate::figures::whole;
 use embergrid_api::{
     report::reasons::{Reason, StoredReasons},
     resource::decision::FALLBACK_SUFFIX,
 };
+
+use super::bundle::DECLINE;
+use crate::figures::whole;
 
 /// The longest sentence on a terminal of 80 columns, after the name of the step.
 const WIDTH: usize = 66;

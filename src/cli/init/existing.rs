@@ -7,18 +7,21 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::{
+    binding::{BindingFile, BindingSpec},
+    map::MapSpec,
+    model::OutputStatus,
+};
+use embergrid_base::row::{
+    ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, Schema,
+    enrichment::Section, label::time_columns, schema_file::MapFile,
+};
+use embergrid_catalog::{Manifest, OutputRole, OutputSignature};
+use embergrid_client::Description;
+use embergrid_types::{Error, Result, SchemaId, is_same_class};
+
 use super::output_dir::ALIAS;
 use crate::command_env::{CommandEnv, read_text};
-use embergrid_api::resource::{binding::BindingSpec, map::MapSpec, model::OutputStatus};
-use embergrid_base::{
-    row::{
-        ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, Schema,
-        enrichment::Section, label::time_columns, schema_file::MapFile,
-    },
-    types::{Error, Result, SchemaId, is_same_class},
-};
-use embergrid_client::Description;
-use embergrid_core::catalog::{BindingFile, Manifest, OutputRole, OutputSignature};
 
 /// The timeout for the cluster's answer. `init` also works without a cluster.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);

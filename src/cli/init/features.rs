@@ -1,16 +1,15 @@
 //! Assigns the columns of the sample to the inputs of the model.
 
+use embergrid_base::row::{Kind, Schema};
+use embergrid_catalog::{ElementKind, InputFile, Manifest, NullPolicy};
+use embergrid_engine::{Format, Missing, Model, Port};
+use embergrid_node::scoring::{element_kind, kind_of};
+use embergrid_types::{Categories, CategoryValues, Error, Result};
+
 use super::{
     matching::{are_texts, by_list, by_port, numbered, trained_column},
     table::{ColumnStats, Table},
 };
-use embergrid_base::{
-    row::{Kind, Schema},
-    types::{Categories, CategoryValues, Error, Result},
-};
-use embergrid_core::catalog::{ElementKind, InputFile, Manifest, NullPolicy};
-use embergrid_engine::{Format, Missing, Model, Port};
-use embergrid_node::scoring::{element_kind, kind_of};
 
 /// The columns of each model input.
 #[derive(Debug)]

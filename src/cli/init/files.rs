@@ -5,6 +5,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_api::resource::{
+    Json,
+    map::{ColumnSpec, MapSpec},
+    model::Training,
+    toml_section,
+};
+use embergrid_catalog::{ElementKind, NullPolicy};
+use embergrid_engine::Format;
+use embergrid_node::scoring::kind_of;
+use embergrid_types::KeyKind;
+
 use super::{
     existing::{Document, Existing},
     features::{Features, Found, Input},
@@ -12,16 +23,6 @@ use super::{
     scores::{Score, Scores},
     table::Table,
 };
-use embergrid_api::resource::{
-    Json,
-    map::{ColumnSpec, MapSpec},
-    model::Training,
-    toml_section,
-};
-use embergrid_base::types::KeyKind;
-use embergrid_core::catalog::{ElementKind, NullPolicy};
-use embergrid_engine::Format;
-use embergrid_node::scoring::kind_of;
 
 /// The inputs from which the files are rendered.
 #[derive(Clone, Copy, Debug)]

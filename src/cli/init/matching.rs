@@ -1,14 +1,15 @@
 //! Finds the columns of a file for the inputs of a model.
 
+use embergrid_catalog::ElementKind;
+use embergrid_engine::{Dim, Port};
+use embergrid_node::scoring::find_feature;
+use embergrid_types::{Categories, CategoryValues, Error, Result, nearest};
+
 use super::{
     features::{Found, Input, Trained},
     order,
     table::{ColumnStats, Table},
 };
-use embergrid_base::types::{Categories, CategoryValues, Error, Result, nearest};
-use embergrid_core::catalog::ElementKind;
-use embergrid_engine::{Dim, Port};
-use embergrid_node::scoring::find_feature;
 
 /// The names that pandas, XGBoost or LightGBM generate for the columns of a matrix, if the file has them all.
 pub(super) fn numbered(table: &Table, ports: &[Port]) -> Option<Vec<String>> {

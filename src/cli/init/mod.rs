@@ -19,6 +19,11 @@ use std::{
 };
 
 use clap::Args;
+use embergrid_api::resource::model::Training;
+use embergrid_base::row::Kind;
+use embergrid_engine::{Format, Model, Options};
+use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, suggested_deadline_ms};
+use embergrid_types::check_name;
 use serde_json::json;
 
 use self::{
@@ -35,13 +40,6 @@ use super::{
     command_env::CommandEnv, failure::Result, figures::count, mlflow::MlflowModel, rows::DialectArgs,
 };
 use crate::{clock::now, model::read_model};
-use embergrid_api::resource::model::Training;
-use embergrid_base::{
-    row::Kind,
-    types::{self, check_name},
-};
-use embergrid_engine::{Format, Model, Options};
-use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, suggested_deadline_ms};
 
 /// Generate the configuration files to score rows with your own model, from the model and a sample CSV file.
 ///
@@ -99,7 +97,7 @@ struct Source {
 
 impl Source {
     /// Loads it as a node would.
-    fn load(&self) -> types::Result<Model> {
+    fn load(&self) -> embergrid_types::Result<Model> {
         let rewritten = self.pretrained.as_ref().map(|it| it.rewrite(&self.bytes)).transpose()?.flatten();
         Ok(Model::load(rewritten.as_ref().unwrap_or(&self.bytes), self.format, &Options::default())?)
     }
@@ -172,7 +170,7 @@ impl Init {
     }
 
     /// Reads the model file. The signature of an MLflow directory becomes the default of `--features`.
-    fn read_model(&mut self) -> types::Result<Source> {
+    fn read_model(&mut self) -> embergrid_types::Result<Source> {
         if let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(&self.model)? {
             if self.features.is_empty() {
                 self.features = manifest.features().cloned().collect();
@@ -195,7 +193,7 @@ impl Init {
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.
-    fn existing(&self, env: &CommandEnv) -> types::Result<(String, Existing)> {
+    fn existing(&self, env: &CommandEnv) -> embergrid_types::Result<(String, Existing)> {
         let mut existing = Existing::of_map(self.out(), self.map())?;
         let name = self.name.clone().or(existing.bound_model()?).unwrap_or_else(|| self.model_name());
         check_name("model", &name)?;
@@ -206,7 +204,7 @@ impl Init {
     }
 
     /// Reads the sample. The key is that of the existing map, if the file has that column.
-    fn table(&self, existing: &Existing) -> types::Result<Table> {
+    fn table(&self, existing: &Existing) -> embergrid_types::Result<Table> {
         let read = |key| Table::read(&self.rows, self.map(), key, &self.dialect.dialect());
         let table = read(self.key.as_deref())?;
         match existing.map.as_ref().and_then(|map| map.key_name.as_deref()) {
@@ -219,7 +217,12 @@ impl Init {
 
     /// Takes the features from the first of: `--features`, the model's own names, the previous version, the
     /// file's column order.
-    fn features(&self, table: &Table, model: &Model, existing: &Existing) -> types::Result<Features> {
+    fn features(
+        &self,
+        table: &Table,
+        model: &Model,
+        existing: &Existing,
+    ) -> embergrid_types::Result<Features> {
         let excluded = [self.expect.clone(), existing.labels()].concat();
         let trained = Trained { expected: &excluded, ..Trained::of(model) };
         let listed = |columns| Features::find(table, model.inputs(), Trained { columns, ..trained });

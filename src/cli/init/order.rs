@@ -1,15 +1,14 @@
 //! Matches columns to unnamed features by their order in the file, skipping likely labels.
 
+use embergrid_base::row::Kind;
+use embergrid_catalog::ElementKind;
+use embergrid_node::scoring::find_feature;
+use embergrid_types::{Error, Result};
+
 use super::{
     features::Found,
     table::{ColumnStats, Table},
 };
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result},
-};
-use embergrid_core::catalog::ElementKind;
-use embergrid_node::scoring::find_feature;
 
 /// Common names of a label, and the name of pandas' index.
 const NEVER: [&str; 13] = [

@@ -6,6 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_base::row::Kind;
+use embergrid_types::{Error, Result};
 use tempfile::NamedTempFile;
 
 use super::{existing::Document, files::Sketch, pretrained::TOKENIZER, sections::carry_over, trial::Outcome};
@@ -13,11 +16,6 @@ use crate::{
     rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
     shell::quoted,
 };
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result},
-};
-use embergrid_core::catalog::BindingFile;
 
 /// The alias that `init` gives to each new version.
 pub(super) const ALIAS: &str = "champion";

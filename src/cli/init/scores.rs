@@ -1,12 +1,11 @@
 //! Chooses the score columns from the model's outputs.
 
-use super::{existing::Existing, table::Table};
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result, label_words, positive_class},
-};
-use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
+use embergrid_base::row::Kind;
+use embergrid_catalog::{ElementKind, OutputSignature, Quantity};
 use embergrid_engine::processing::{CONFIDENCE, EMBEDDING, LABEL};
+use embergrid_types::{Error, Result, label_words, positive_class};
+
+use super::{existing::Existing, table::Table};
 
 /// Outputs with more elements than this get no columns.
 const MAX_ELEMENTS: usize = 64;

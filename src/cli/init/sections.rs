@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
-
-use super::{existing::Document, files::Sketch};
 use embergrid_api::resource::{
     Json,
     binding::{BindingFile, BindingSpec},
     toml_section,
 };
-use embergrid_base::types::Result;
+use embergrid_types::Result;
+use serde::de::IgnoredAny;
+
+use super::{existing::Document, files::Sketch};
 
 /// The tables that depend on the model's version.
 const GENERATED: [&str; 2] = ["features", "outputs"];

@@ -3,8 +3,9 @@
 
 use std::io::Read;
 
+use embergrid_types::{Error, Result};
+
 use crate::rows::{Dialect, Records, WORDS};
-use embergrid_base::types::{Error, Result};
 
 /// Counts of the cell formats in one column.
 #[derive(Default)]

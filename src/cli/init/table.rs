@@ -2,14 +2,13 @@
 
 use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
+use embergrid_base::row::{Column, Kind, Observed, Schema, schema_file::check_column, special_float};
+use embergrid_catalog::ElementKind;
+use embergrid_types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest};
+use serde_json::Value;
+
 use super::survey;
 use crate::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
-use embergrid_base::{
-    row::{Column, Kind, Observed, Schema, schema_file::check_column, special_float},
-    types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
-};
-use embergrid_core::catalog::ElementKind;
-use serde_json::Value;
 
 /// The profile of a CSV file.
 #[derive(Debug)]

@@ -1,14 +1,13 @@
 use std::path::Path;
 
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_base::row::{Column, Kind, Schema};
+use embergrid_catalog::{ElementKind, Manifest, OutputRole, OutputSignature};
+use embergrid_engine::{DType, Dim, Port};
+use embergrid_types::{KeyKind, SchemaId};
+
 use super::{features::Found, scores::Score, table::Key, *};
 use crate::rows::{Dialect, dialect_options};
-use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Column, Kind, Schema},
-    types::{KeyKind, SchemaId},
-};
-use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputRole, OutputSignature};
-use embergrid_engine::{DType, Dim, Port};
 
 const ROWS: &str = "\u{feff}id,a,flag,Mean Size,when,note,target\r\n\
     1,1.5,true,10,2024-01-01T00:00:00Z,x,0\r\n\

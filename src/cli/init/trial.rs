@@ -2,6 +2,20 @@
 
 use std::{fs::File, sync::Arc};
 
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_base::{
+    load::Fault,
+    row::{Column, RowRef, Writer, scalar_to_json},
+};
+use embergrid_catalog::{Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature};
+use embergrid_core::{
+    binding,
+    binding::{Compiled, OutputPlan, Scores},
+};
+use embergrid_engine::Model;
+use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
+use embergrid_types::{Digest, Error, NodeId, Result};
+
 use super::{
     output_dir::{ALIAS, OutputDir},
     table::Table,
@@ -9,19 +23,8 @@ use super::{
 use crate::{
     expect::{self, Comparison, Report},
     figures::count,
-    rows::{self, Fault, Format, Line, Parsed, Shape, WORDS, unreadable},
+    rows::{self, Format, Line, Parsed, Shape, WORDS, unreadable},
 };
-use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Column, RowRef, Writer, scalar_to_json},
-    types::{Digest, Error, NodeId, Result},
-};
-use embergrid_core::{
-    binding::{self, Compiled, OutputPlan, Scores},
-    catalog::{BindingFile, Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature},
-};
-use embergrid_engine::Model;
-use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
 
 /// The number of rows per batch.
 const BATCH_ROWS: usize = 1024;

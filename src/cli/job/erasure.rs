@@ -4,7 +4,7 @@ use embergrid_api::report::{
     erasure::{Erasure, ErasureCounts},
     job::{Job, JobState},
 };
-use embergrid_base::types::counted;
+use embergrid_types::counted;
 
 /// The lines that follow the summary of a job; empty unless it is an erasure.
 pub(super) fn details(job: &Job) -> String {

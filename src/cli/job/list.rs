@@ -1,6 +1,7 @@
 //! `embergrid job list`
 
 use clap::Args;
+use embergrid_api::{admin::ListJobs, report::job::JobKind};
 
 use crate::{
     command_env::CommandEnv,
@@ -8,7 +9,6 @@ use crate::{
     figures::{count, duration},
     table::Table,
 };
-use embergrid_api::{admin::ListJobs, report::job::JobKind};
 
 /// List recent jobs, oldest first.
 #[derive(Debug, Args)]

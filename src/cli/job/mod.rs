@@ -1,15 +1,15 @@
 //! `embergrid job`: background computations over a map, run on the nodes that hold its rows.
 
 use clap::{Args, Subcommand};
+use embergrid_api::{
+    admin::{CancelJob, GetJob, PauseJob, ResumeJob},
+    report::job::{self as report, JobKind, JobState},
+};
 
 use super::{
     command_env::CommandEnv,
     failure::Result,
     figures::{count, duration},
-};
-use embergrid_api::{
-    admin::{CancelJob, GetJob, PauseJob, ResumeJob},
-    report::job::{self as report, JobKind, JobState},
 };
 
 mod backfill;

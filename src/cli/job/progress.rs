@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::answer;
-use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
-use embergrid_base::types::Error;
 use embergrid_client::{
     Client,
     report::job::{Job, JobKind, JobState},
 };
+use embergrid_types::Error;
+
+use super::answer;
+use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt};
 
 /// The interval at which the job is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,10 +1,10 @@
 //! `embergrid job score`
 
 use clap::Args;
+use embergrid_api::admin::StartScoring;
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, params::Params};
-use embergrid_api::admin::StartScoring;
 
 /// Score the stored rows of a map. Scores that a decision was based on are kept, and a row that is written
 /// meanwhile keeps the score of that write.

@@ -1,10 +1,10 @@
 //! `embergrid job update`
 
 use clap::{ArgGroup, Args};
+use embergrid_client::{Invocation, UpdateJobOptions};
 
 use super::progress::watch;
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, params::Params};
-use embergrid_client::{Invocation, UpdateJobOptions};
 
 /// Run a SQL update or a WebAssembly processor on the stored rows of a map: exactly once on each row that
 /// exists and matches throughout.

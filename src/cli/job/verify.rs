@@ -8,7 +8,7 @@ use embergrid_api::{
         verification::{Check, Difference, Verification, VerifiedFeature},
     },
 };
-use embergrid_base::types::{Error, counted};
+use embergrid_types::{Error, counted};
 
 use super::progress::watch;
 use crate::{

@@ -1,6 +1,11 @@
 //! `embergrid map correct`
 
 use clap::{ArgGroup, Args};
+use embergrid_client::{
+    LoadMode, LoadOptions, Map, UpdateJobOptions,
+    admin::StartRebuild,
+    report::job::{Job, JobState},
+};
 use serde_json::json;
 
 use super::{
@@ -8,11 +13,6 @@ use super::{
     send::{Sending, summary},
 };
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, job, params::Params};
-use embergrid_client::{
-    LoadMode, LoadOptions, Map, UpdateJobOptions,
-    admin::StartRebuild,
-    report::job::{Job, JobState},
-};
 
 /// Correct stored events whose data was wrong, by a SQL update or from a file, and rebuild the windows that
 /// have counted them.

@@ -3,11 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-
-use crate::{
-    command_env::{CommandEnv, read_text},
-    failure::Result,
-};
 use embergrid_api::{
     report::job::JobState,
     resource::{
@@ -16,6 +11,11 @@ use embergrid_api::{
     },
 };
 use embergrid_base::row::{Expiry, size};
+
+use crate::{
+    command_env::{CommandEnv, read_text},
+    failure::Result,
+};
 
 /// Create or alter a map: a feature map (typed columns) from its schema file, or a plain map (raw bytes).
 ///

@@ -1,7 +1,6 @@
 //! `embergrid map drop`
 
 use clap::Args;
-
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};

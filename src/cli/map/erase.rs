@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use embergrid_api::admin::StartErasure;
-use embergrid_base::types::{self, Error, counted};
 use embergrid_client::Map;
+use embergrid_types::{Error, counted};
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrupt::Interrupt, job};
 
@@ -39,7 +39,7 @@ pub(super) struct Erase {
     detach: bool,
 }
 
-fn parse_entity(text: &str) -> types::Result<(String, String)> {
+fn parse_entity(text: &str) -> embergrid_types::Result<(String, String)> {
     let (entity, value) = text.split_once('=').ok_or_else(|| Error::invalid("expected ENTITY=VALUE"))?;
     Ok((entity.to_owned(), value.to_owned()))
 }

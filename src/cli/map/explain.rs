@@ -1,9 +1,9 @@
 //! `embergrid map explain`
 
 use clap::Args;
+use embergrid_types::Key;
 
 use crate::{command_env::CommandEnv, explanation, failure::Result};
-use embergrid_base::types::Key;
 
 /// Show each feature's contribution to the score of a stored row, using the model version that scored it.
 #[derive(Debug, Args)]

@@ -6,6 +6,9 @@ use std::{
 };
 
 use clap::Args;
+use embergrid_base::row::CREATED;
+use embergrid_client::{Cause, Row, Rows, Unscored};
+use embergrid_types::{Error, visible};
 use serde::Serialize;
 use serde_json::json;
 
@@ -18,11 +21,6 @@ use crate::{
     params::Params,
     rows::{Exporter, Format, FormatArg, unwritable},
 };
-use embergrid_base::{
-    row::CREATED,
-    types::{Error, visible},
-};
-use embergrid_client::{Cause, Row, Rows, Unscored};
 
 /// Write a map's rows as CSV, JSONL or Parquet that `map load` reads back, with their scores and versions.
 ///

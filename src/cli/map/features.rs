@@ -1,13 +1,11 @@
 //! `embergrid map features`
 
 use clap::Args;
+use embergrid_base::row::{Scalar, features_to_json, scalar_to_json};
+use embergrid_types::Timestamp;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_base::{
-    row::{Scalar, features_to_json, scalar_to_json},
-    types::Timestamp,
-};
 
 /// Show the rolling features (time-window aggregates) that the next row of an entity, such as a card, would
 /// get.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use embergrid_base::row::Expiry;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count};
-use embergrid_base::{row::Expiry, types};
 
 /// Reset the rolling features of one entity, such as a card, or of all idle entities. Rows are not removed,
 /// and other entities keep their values: to erase a person, use `map erase`.
@@ -33,7 +33,7 @@ pub(super) struct Forget {
     yes: bool,
 }
 
-fn parse_age(text: &str) -> types::Result<Duration> {
+fn parse_age(text: &str) -> embergrid_types::Result<Duration> {
     Expiry::parse_age_ms(text).map(Duration::from_millis)
 }
 

@@ -1,9 +1,9 @@
 //! `embergrid map get`
 
 use clap::Args;
+use embergrid_types::{Error, Key};
 
 use crate::{command_env::CommandEnv, failure::Result, row_text};
-use embergrid_base::types::{Error, Key};
 
 /// Read one row with its version and the model version behind each score.
 #[derive(Debug, Args)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use embergrid_client::{LoadMode, LoadOptions, Map, report::job::Job};
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, interrupt::Interrupt, job};
-use embergrid_client::{LoadMode, LoadOptions, Map, report::job::Job};
 
 /// Whether a load is history, and when its labels became known.
 #[derive(Debug, Args)]

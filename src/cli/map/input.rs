@@ -3,13 +3,11 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
+use embergrid_base::row::{Patcher, Writer};
+use embergrid_client::{Description, LoadPlan};
+use embergrid_types::{Error, Result};
 
 use crate::rows::{self, DialectArgs, Format, FormatArg, Lines, Shape, choose_format};
-use embergrid_base::{
-    row::{Patcher, Writer},
-    types::{Error, Result},
-};
-use embergrid_client::{Description, LoadPlan};
 
 /// An input file and its parsing options.
 #[derive(Debug, Args)]

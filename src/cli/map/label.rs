@@ -1,10 +1,10 @@
 //! `embergrid map label`
 
 use clap::Args;
-
-use crate::{command_env::CommandEnv, failure::Result};
 use embergrid_api::admin::SetLabel;
 use embergrid_base::row::{Kind, Parameter};
+
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Set a label of one row, unless somebody else has set it. The audit log records who did.
 ///

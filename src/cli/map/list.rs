@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
+use embergrid_client::{Client, Options};
+use embergrid_types::{Class, Error};
 use futures_util::{StreamExt, stream};
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
-use embergrid_base::types::{Class, Error};
-use embergrid_client::{Client, Options};
 
 /// The number of maps that are counted at once.
 const CONCURRENT_COUNTS: usize = 16;

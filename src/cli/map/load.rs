@@ -1,6 +1,7 @@
 //! `embergrid map load`
 
 use clap::Args;
+use embergrid_client::{Error, LoadReport, report::job::Job};
 use serde_json::json;
 
 use super::{
@@ -17,7 +18,6 @@ use crate::{
     interrupt::Interrupt,
     job,
 };
-use embergrid_client::{Error, LoadReport, report::job::Job};
 
 /// The note for an export that is loaded into a map with score columns.
 const EXPORT: &str =

@@ -1,10 +1,10 @@
 //! `embergrid map`: commands for maps and their rows.
 
 use clap::{Args, Subcommand};
-
-use super::{command_env::CommandEnv, failure::Result};
 use embergrid_api::resource::{Typed, map::MapSpec};
 use embergrid_base::row::Kind;
+
+use super::{command_env::CommandEnv, failure::Result};
 
 mod correct;
 mod create;

@@ -1,6 +1,10 @@
 //! `embergrid map put`
 
 use clap::Args;
+use embergrid_base::row::{Shallow, parse_json, read_json};
+use embergrid_client::Map;
+use embergrid_service::row_json::{Old, Replaced, Written, keyed, plain_value};
+use embergrid_types::{Error, Key, TimeUnit};
 use serde_json::Value;
 
 use crate::{
@@ -8,12 +12,6 @@ use crate::{
     failure::{Failure, Result},
     row_text,
 };
-use embergrid_base::{
-    row::{Shallow, parse_json, read_json},
-    types::{Error, Key, TimeUnit},
-};
-use embergrid_client::Map;
-use embergrid_service::row_json::{Old, Replaced, Written, keyed, plain_value};
 
 /// Put one row; prints its version, the old row and the scores.
 #[derive(Debug, Args)]

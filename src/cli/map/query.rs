@@ -3,6 +3,10 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
+use embergrid_base::row::{RowRef, Scalar, Schema};
+use embergrid_client::{Description, Row, Rows};
+use embergrid_service::row_json::{Contents, Members, Stored, keyed};
+use embergrid_types::Key;
 use rustix::termios::tcgetwinsize;
 
 use crate::{
@@ -12,12 +16,6 @@ use crate::{
     params::Params,
     row_table::{Cell, RowTable, print},
 };
-use embergrid_base::{
-    row::{RowRef, Scalar, Schema},
-    types::{self, Key},
-};
-use embergrid_client::{Description, Row, Rows};
-use embergrid_service::row_json::{Contents, Members, Stored, keyed};
 
 /// The name of the key in every map, besides the name that its schema may give it.
 const KEY: &str = "__key";
@@ -105,7 +103,7 @@ fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
 
 /// Resolves `--columns`. Skips the key, which is always printed. Fails for an unknown column, with the
 /// nearest name.
-fn select(schema: &Schema, key_name: &str, names: &[String]) -> types::Result<Vec<Field>> {
+fn select(schema: &Schema, key_name: &str, names: &[String]) -> embergrid_types::Result<Vec<Field>> {
     let mut fields = Vec::new();
     for name in names {
         let field = match schema.require(name) {
@@ -186,10 +184,8 @@ fn cells(fields: &[Field], key: &Key, row: &Row) -> Result<Vec<Cell>> {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::{
-        row::{Column, Kind},
-        types::SchemaId,
-    };
+    use embergrid_base::row::{Column, Kind};
+    use embergrid_types::SchemaId;
 
     use super::*;
 

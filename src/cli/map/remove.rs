@@ -1,13 +1,12 @@
 //! `embergrid map remove`
 
 use clap::Args;
-
+use embergrid_client::{Map, Removal, Sql};
+use embergrid_service::row_json::{Old, Removed, keyed};
+use embergrid_types::Key;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, figures::count, params::Params};
-use embergrid_base::types::Key;
-use embergrid_client::{Map, Removal, Sql};
-use embergrid_service::row_json::{Old, Removed, keyed};
 
 /// Remove one row and print its old version, or remove all rows that match a condition.
 ///

@@ -1,5 +1,10 @@
 //! Streams a file through a [`Loader`], for `map load` and `map update`.
 
+use embergrid_base::load::{Fault, Load};
+use embergrid_client::{
+    Class, Description, Error, LoadAnswer, LoadInput, LoadOptions, LoadPlan, LoadReport, LoadValue, Loader,
+    Map, Patch, Result, RowOutcome,
+};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -9,12 +14,7 @@ use crate::{
     figures::{count, counted},
     interrupt::Interrupt,
     output::Output,
-    rows::{self, Fault, Line, Lines, OrderCheck, Parsed},
-};
-use embergrid_base::load::Load;
-use embergrid_client::{
-    Class, Description, Error, LoadAnswer, LoadInput, LoadOptions, LoadPlan, LoadReport, LoadValue, Loader,
-    Map, Patch, Result, RowOutcome,
+    rows::{self, Line, Lines, OrderCheck, Parsed},
 };
 
 /// The maximum number of lines that are sent together.

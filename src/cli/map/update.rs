@@ -1,6 +1,7 @@
 //! `embergrid map update`
 
 use clap::Args;
+use embergrid_client::{LoadMode, LoadOptions};
 use serde_json::json;
 
 use super::{
@@ -8,7 +9,6 @@ use super::{
     send::{Sending, summary},
 };
 use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
-use embergrid_client::{LoadMode, LoadOptions};
 
 /// Set some columns of existing rows from a CSV, JSONL or Parquet file; no row is created.
 ///

@@ -1,11 +1,11 @@
 //! The file `MLmodel`: <https://mlflow.org/docs/latest/ml/model/#storage-format>.
 
+use embergrid_api::resource::model::Training;
+use embergrid_engine::Format;
+use embergrid_types::{Error, Result};
 use serde::Deserialize;
 
 use super::yaml::Yaml;
-use embergrid_api::resource::model::Training;
-use embergrid_base::types::{Error, Result};
-use embergrid_engine::Format;
 
 /// The flavors whose files the engine reads: name, key of the library's version, and format.
 const FLAVORS: [(&str, &str, Format); 3] = [

@@ -1,9 +1,9 @@
 //! Assigns the columns of an MLflow signature to the inputs of its model.
 
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{InputFile, NullPolicy};
+use embergrid_catalog::{InputFile, NullPolicy};
 use embergrid_engine::{Contents, Missing, Port};
 use embergrid_node::scoring::{check_order, declared_width, element_kind, find_feature};
+use embergrid_types::{Error, Result};
 
 const HINT: &str =
     "log the model with the signature of its training data, or give its file to `embergrid init`";

@@ -6,12 +6,13 @@ mod yaml;
 
 use std::path::Path;
 
-use self::descriptor::Descriptor;
-use crate::{model::MANIFEST, rows::unreadable};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Manifest;
+use embergrid_catalog::Manifest;
 use embergrid_engine::{Contents, Limits, file_within, golden::read_file, read_model};
 use embergrid_node::scoring::kind_of;
+use embergrid_types::{Error, Result};
+
+use self::descriptor::Descriptor;
+use crate::{model::MANIFEST, rows::unreadable};
 
 const DESCRIPTOR: &str = "MLmodel";
 const MAX_DESCRIPTOR_BYTES: usize = 1 << 20;

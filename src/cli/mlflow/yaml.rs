@@ -1,9 +1,8 @@
 //! Lookups in a YAML document. They run on the parser's events: nothing recurses, and aliases are not
 //! expanded.
 
+use embergrid_types::{Error, Result};
 use saphyr_parser::{Event, Parser, ScalarStyle};
-
-use embergrid_base::types::{Error, Result};
 
 /// A parsed YAML document.
 pub(super) struct Yaml<'a>(Vec<Event<'a>>);

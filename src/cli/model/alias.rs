@@ -1,7 +1,6 @@
 //! `embergrid model alias`
 
 use clap::Args;
-
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use embergrid_engine::Limits;
 use serde::Serialize;
 
 use super::{
@@ -17,7 +18,6 @@ use crate::{
     figures::{count, significant, whole},
     table::Table,
 };
-use embergrid_engine::Limits;
 
 /// Measure a model on one thread at several batch sizes.
 ///

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use embergrid_engine::{Contents, Execution, Executor, Limits, Model, Port, Summary};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -16,7 +17,6 @@ use crate::{
     figures::{count, significant},
     table::Table,
 };
-use embergrid_engine::{Contents, Execution, Executor, Limits, Model, Port, Summary};
 
 /// The batch sizes at which the cost is measured: a single write, and a batch.
 const BATCHES: [usize; 2] = [1, 64];

@@ -3,12 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
+use embergrid_client::{Deployment, Timestamp};
 use serde_json::json;
 
 use super::package;
 use crate::{command_env::CommandEnv, failure::Result, figures::counted, mlflow::MlflowModel};
-use embergrid_client::{Deployment, Timestamp};
 
 /// Upload a model to the cluster. Every node loads it and checks it against its golden samples (test inputs
 /// with expected outputs) before the alias moves. A failed deploy changes nothing.

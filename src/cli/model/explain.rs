@@ -1,9 +1,10 @@
 //! `embergrid model explain`
 
 use clap::Args;
+use embergrid_base::row::parse_json;
+use embergrid_types::Error;
 
 use crate::{command_env::CommandEnv, explanation, failure::Result};
-use embergrid_base::{row::parse_json, types::Error};
 
 /// Show each feature's contribution to a deployed model's score for a row that is not stored.
 #[derive(Debug, Args)]

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use embergrid_catalog::Manifest;
+use embergrid_engine::{Backend, Format, Limits, Model, Options, golden::read_file, read_model};
+use embergrid_node::scoring::{format_of, options_for, rewrite};
+use embergrid_types::{Error, Result};
 
 use super::repeat::trial_rows;
 use crate::{
     command_env::read_text, mlflow::MlflowModel, model::package::bare_model, output_file::parent_of,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Manifest;
-use embergrid_engine::{Backend, Format, Limits, Model, Options, golden::read_file, read_model};
-use embergrid_node::scoring::{format_of, options_for, rewrite};
 
 /// The option `--backend` of the commands that run a model in this process.
 #[derive(Clone, Copy, Debug, Default, Args)]

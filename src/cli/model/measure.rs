@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::clock::now;
-use embergrid_base::types::{Error, Result};
 use embergrid_engine::{Model, Tensor, TensorView};
+use embergrid_types::{Error, Result};
+
+use crate::clock::now;
 
 /// Runs before the measurement.
 const WARM_UP: Duration = Duration::from_millis(100);

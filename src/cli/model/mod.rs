@@ -1,9 +1,9 @@
 //! `embergrid model`: trained models.
 
 use clap::{Args, Subcommand};
+use embergrid_api::resource::model::ModelSpec;
 
 use super::{command_env::CommandEnv, failure::Result, figures::count};
-use embergrid_api::resource::model::ModelSpec;
 
 mod alias;
 mod bench;
@@ -21,9 +21,9 @@ mod run;
 mod show;
 mod verify;
 
-pub(super) use self::remove::split_version;
-
 pub(super) use package::{MANIFEST, read_model};
+
+pub(super) use self::remove::split_version;
 
 /// Deploy, inspect, check and measure trained models.
 #[derive(Debug, Args)]

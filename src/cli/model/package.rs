@@ -6,13 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_api::resource::Json;
+use embergrid_catalog::Manifest;
+use embergrid_client::{Client, Deployment};
+use embergrid_engine::{Format, Limits};
+use embergrid_types::{Class, Error, Result};
 
 use crate::{command_env::read_text, mlflow::MlflowModel, rows::unreadable};
-use embergrid_api::resource::Json;
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_client::{Client, Deployment};
-use embergrid_core::catalog::Manifest;
-use embergrid_engine::{Format, Limits};
 
 /// The manifest's name within a version's directory.
 pub(crate) const MANIFEST: &str = "manifest.toml";

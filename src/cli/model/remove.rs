@@ -1,6 +1,7 @@
 //! `embergrid model remove`
 
 use clap::Args;
+use embergrid_types::Error;
 use serde_json::json;
 
 use crate::{
@@ -8,7 +9,6 @@ use crate::{
     delete,
     failure::{Failure, Result},
 };
-use embergrid_base::types::Error;
 
 /// Remove a version of a model, or the whole model: every node frees its memory and its file. Stored scores
 /// stay.

@@ -1,12 +1,13 @@
 //! Rows for measuring a model: its golden samples, repeated.
 
-use super::local::Local;
-use embergrid_base::types::{Error, Result};
 use embergrid_engine::{
     Dim, Limits, Model, Tensor,
     golden::{Sample, sample_dirs},
 };
 use embergrid_node::scoring::{self, Signature};
+use embergrid_types::{Error, Result};
+
+use super::local::Local;
 
 /// `rows` rows for each input; trial rows where there are no samples.
 pub(super) fn repeated(local: &Local, rows: usize, limits: &Limits) -> Result<Vec<Tensor>> {

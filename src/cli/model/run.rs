@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use embergrid_base::row::{Scalar, scalar_to_json};
+use embergrid_engine::{Data, Tensor, TensorView};
+use embergrid_types::Error;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -10,11 +13,6 @@ use super::{
     local::{BackendFlag, Local},
 };
 use crate::{command_env::CommandEnv, failure::Result, rows::DialectArgs};
-use embergrid_base::{
-    row::{Scalar, scalar_to_json},
-    types::Error,
-};
-use embergrid_engine::{Data, Tensor, TensorView};
 
 /// Score a file's rows with a model file locally, without a cluster.
 ///

@@ -3,6 +3,13 @@
 use std::path::Path;
 
 use clap::Args;
+use embergrid_api::resource::{
+    Typed,
+    binding::{ModelReference, Target},
+    model::ModelSpec,
+};
+use embergrid_engine::processing::EMBEDDING;
+use embergrid_types::Error;
 
 use super::local::BackendFlag;
 use crate::{
@@ -10,13 +17,6 @@ use crate::{
     failure::{Failure, Result},
     figures::count,
 };
-use embergrid_api::resource::{
-    Typed,
-    binding::{ModelReference, Target},
-    model::ModelSpec,
-};
-use embergrid_base::types::{self, Error};
-use embergrid_engine::processing::EMBEDDING;
 
 /// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents
 /// of a model file.
@@ -59,7 +59,7 @@ impl Show {
 }
 
 /// Keeps only the referenced version and its aliases. Fails if the model has no such version or alias.
-fn retain_version(model: &mut Typed<ModelSpec>, reference: &ModelReference) -> types::Result<()> {
+fn retain_version(model: &mut Typed<ModelSpec>, reference: &ModelReference) -> embergrid_types::Result<()> {
     let wanted = match &reference.target {
         Target::Version(version) => Some(*version),
         Target::Alias(alias) => model.spec.aliases.get(alias).copied(),

@@ -3,6 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use embergrid_engine::{
+    Limits, Tensor,
+    golden::{Report, Tolerance, Verdict, verify_dirs_with},
+};
+use embergrid_node::scoring::Signature;
+use embergrid_types::Error;
 use serde::Serialize;
 
 use super::{
@@ -17,12 +23,6 @@ use crate::{
     rows::DialectArgs,
     table::Table,
 };
-use embergrid_base::types::Error;
-use embergrid_engine::{
-    Limits, Tensor,
-    golden::{Report, Tolerance, Verdict, verify_dirs_with},
-};
-use embergrid_node::scoring::Signature;
 
 /// Check a model against expected outputs: ONNX test data, or a file's rows with `--expect`. Exits with 0
 /// only if all match.

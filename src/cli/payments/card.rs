@@ -1,8 +1,10 @@
 //! A card and its owner's habits: home, waking hours, preferred shops and spending.
 
-use super::draw::Draw;
-use super::world::{CATEGORIES, COUNTRIES, Merchant, Place, World, kind};
-use super::{DAY_MS, HOUR_MS};
+use super::{
+    DAY_MS, HOUR_MS,
+    draw::Draw,
+    world::{CATEGORIES, COUNTRIES, Merchant, Place, World, kind},
+};
 
 /// A card and its owner's profile.
 #[derive(Clone, Debug)]

@@ -3,8 +3,7 @@
 //! Fraud at a compromised merchant looks like any other payment of the card. Only the chargebacks of the
 //! merchant's earlier payments reveal it, and they arrive days later.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{DAY_MS, Payment, Population, Simulator, draw::Draw, world::COUNTRIES};
 

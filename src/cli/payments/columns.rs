@@ -2,10 +2,11 @@
 
 use std::io::{self, Write};
 
-use super::{Chargebacks, Payment, Simulator};
 use embergrid_base::row::{Builder, Scalar, Schema};
-use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::IntoKey;
+use embergrid_types::{Key, Result, Timestamp};
+
+use super::{Chargebacks, Payment, Simulator};
 
 /// A column's name and value.
 type Cell<'a> = (&'static str, Scalar<'a>);

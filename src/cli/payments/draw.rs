@@ -1,8 +1,10 @@
 //! Random sampling. It uses only `+ - * /` and square roots, so that a seed gives the same payments on every
 //! machine.
 
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{Rng, SeedableRng};
+use rand_chacha::{
+    ChaCha8Rng,
+    rand_core::{Rng, SeedableRng},
+};
 
 /// A seeded random number generator.
 #[derive(Clone, Debug)]

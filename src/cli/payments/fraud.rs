@@ -1,8 +1,10 @@
 //! Fraud schemes. Some fraudulent payments deliberately resemble the owner's.
 
-use super::card::{Card, Purchase};
-use super::draw::Draw;
-use super::world::{COUNTRIES, Place, World, kind};
+use super::{
+    card::{Card, Purchase},
+    draw::Draw,
+    world::{COUNTRIES, Place, World, kind},
+};
 
 const MINUTE_MS: f64 = 60_000.0;
 

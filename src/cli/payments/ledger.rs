@@ -4,7 +4,8 @@
 //! It follows `src/docs/reference/rolling.md` and shares no code with the grid, so the demo can check the
 //! grid's values against it.
 
-use embergrid_base::{row::Scalar, types::Timestamp};
+use embergrid_base::row::Scalar;
+use embergrid_types::Timestamp;
 
 use super::{DAY_MS, HOUR_MS, Payment};
 

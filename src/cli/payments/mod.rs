@@ -16,8 +16,7 @@ pub(super) mod renewals;
 mod tests;
 mod world;
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use card::{Card, Mood, Purchase, local_hour};
 pub(super) use chargebacks::Chargebacks;

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
-use super::*;
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::row::Scalar;
+
+use super::*;
 
 #[test]
 fn a_seed_is_a_stream() {

@@ -1,10 +1,10 @@
 //! `embergrid processor alias`
 
 use clap::Args;
+use embergrid_api::resource::processor::ProcessorSpec;
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_api::resource::processor::ProcessorSpec;
 
 /// Point an alias at a deployed version. Calls that use the alias switch to it; jobs keep their version.
 #[derive(Debug, Args)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use embergrid_api::resource::processor::ProcessorSpec;
 
 use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Table};
-use embergrid_api::resource::processor::ProcessorSpec;
 
 /// List the versions of all processors.
 #[derive(Debug, Args)]

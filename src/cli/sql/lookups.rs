@@ -1,10 +1,10 @@
 //! The option `--lookup`, which gives a statement the columns of a row as parameters.
 
 use clap::Args;
+use embergrid_client::{Client, Statement};
+use embergrid_types::{Error, Key, shown_name};
 
 use crate::failure::{Failure, Result};
-use embergrid_base::types::{Error, Key, shown_name};
-use embergrid_client::{Client, Statement};
 
 /// The lookups of a statement.
 #[derive(Debug, Args)]

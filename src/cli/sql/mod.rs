@@ -6,6 +6,10 @@ mod prompt;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use clap::Args;
+use embergrid_base::row::Scalar;
+use embergrid_client::{Client, SqlRows};
+use embergrid_service::row_json::Members;
+use embergrid_types::visible;
 
 use self::lookups::Lookups;
 use crate::{
@@ -17,9 +21,6 @@ use crate::{
     row_table::{Cell, RowTable, print},
     row_text::json,
 };
-use embergrid_base::{row::Scalar, types::visible};
-use embergrid_client::{Client, SqlRows};
-use embergrid_service::row_json::Members;
 
 /// Run a SELECT over one map.
 ///

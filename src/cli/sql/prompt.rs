@@ -2,13 +2,13 @@
 
 use std::{env, fmt::Display, io, mem, path::Path};
 
+use embergrid_definitions::expr::ends_with_semicolon;
+use embergrid_types::Error;
 use rustyline::{Behavior, Config, DefaultEditor, error::ReadlineError};
 use tokio::signal::ctrl_c;
 
 use super::Runner;
 use crate::failure::{Failure, Result};
-use embergrid_base::types::Error;
-use embergrid_core::expr::ends_with_semicolon;
 
 /// In the user's home directory.
 const HISTORY_FILE: &str = ".embergrid_history";

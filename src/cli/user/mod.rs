@@ -1,10 +1,10 @@
 //! `embergrid user`: users and their grants.
 
 use clap::{Args, Subcommand};
+use embergrid_client::AccessToken;
 use serde_json::json;
 
 use super::{command_env::CommandEnv, failure::Result};
-use embergrid_client::AccessToken;
 
 mod add;
 mod list;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use embergrid_catalog::FIRST_ADMINISTRATOR;
+use embergrid_node::runtime::TokenRequest;
 
 use super::show;
 use crate::{command_env::CommandEnv, failure::Result};
-use embergrid_core::catalog::FIRST_ADMINISTRATOR;
-use embergrid_node::runtime::TokenRequest;
 
 /// Get a new administrator's token after it was lost, and print it.
 ///

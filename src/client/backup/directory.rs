@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::{Error, Result, check_local_path};
+use embergrid_types::{Error, Result, check_local_path};
 use tokio::{
     fs::{self, File},
     io::AsyncWriteExt,

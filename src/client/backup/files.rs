@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Error, Result, shown_name};
+use embergrid_types::{Class, Error, Result, shown_name};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -5,7 +5,7 @@ mod files;
 
 use std::{collections::BTreeMap, path::Path};
 
-use embergrid_base::types::{Class, Error, Result, check_name};
+use embergrid_types::{Class, Error, Result, check_name};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use embergrid_base::session::Caller;
 use smallvec::SmallVec;
 
 use super::{EncodedOps, Shared};
@@ -13,7 +14,6 @@ use crate::{
     calls::{Answers, CallTable},
     cluster::closed,
 };
-use embergrid_base::session::Caller;
 
 /// Resolves to the answers to a call's operations, in their order. Dropping it cancels the call; operations
 /// that were sent may still take effect.

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_base::session::{Node, Topology};
+use embergrid_types::{Backoff, Error, NodeId, PlacementVersion, Result};
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{
@@ -12,10 +14,6 @@ use crate::{
     channel::{self, Channel},
     discovery::{Found, connect_any},
     wire::v1,
-};
-use embergrid_base::{
-    session::{Node, Topology},
-    types::{Backoff, Error, NodeId, PlacementVersion, Result},
 };
 
 /// Delays between attempts to open a stream.

@@ -19,18 +19,18 @@ use std::{
     time::Duration,
 };
 
+use embergrid_base::session::{Answers, Limits, LinkId, Session};
+use embergrid_types::{Backoff, Error, NodeId, Result};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, timeout},
+};
 
 use self::call::CallFuture;
 use super::{Options, calls::CallTable, encode::EncodedOp};
 use crate::wire::{MAX_FRAME_BYTES, Packed, v1::reply};
-use embergrid_base::{
-    session::{Answers, Limits, LinkId, Session},
-    types::{Backoff, Error, NodeId, Result},
-};
 
 /// The backoff for operations that found no serving primary.
 const MISROUTED_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));

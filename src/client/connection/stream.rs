@@ -9,6 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_base::session::{Hello, Identity, LinkId, SessionSecret, Welcome};
+use embergrid_types::{Error, NodeId, Result, SessionId};
 use tokio::{
     sync::oneshot,
     time::{Sleep, sleep},
@@ -24,10 +26,6 @@ use crate::{
         ClientFrame, Packed, ServerFrame, from_status,
         v1::{self, reply},
     },
-};
-use embergrid_base::{
-    session::{Hello, Identity, LinkId, SessionSecret, Welcome},
-    types::{Error, NodeId, Result, SessionId},
 };
 
 /// A stream on which the node has answered `hello`.

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_types::NodeId;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Shared, maintain};
-use embergrid_base::types::NodeId;
 
 /// The resolution of deadlines and retries.
 pub(super) const TICK: Duration = Duration::from_millis(10);

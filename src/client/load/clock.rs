@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::types::Key;
+use embergrid_types::Key;
 use tokio::time::{Instant, timeout};
 
 use crate::{

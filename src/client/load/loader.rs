@@ -3,6 +3,14 @@
 use std::mem;
 
 use bytes::Bytes;
+use embergrid_base::{
+    load::{
+        Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
+        PastEventsCheck, Receipt, RowOutcome, date_batch,
+    },
+    row::{Found, Patch, RowRef, with_affinity},
+};
+use embergrid_types::{Class, Error, Key, Result, Turn};
 use tokio::sync::oneshot;
 
 use super::{
@@ -15,14 +23,6 @@ use crate::{
     Map, Put, Sql,
     occurrences::Occurrences,
     wire::v1::{self, PutMode, op::Verb},
-};
-use embergrid_base::{
-    load::{
-        Attempt, BATCH_BYTES, BATCH_ROWS, Fault, Load, LoadInput, LoadMode, LoadPlan, LoadReport,
-        PastEventsCheck, Receipt, RowOutcome, date_batch,
-    },
-    row::{Found, Patch, RowRef, with_affinity},
-    types::{Class, Error, Key, Result, Turn},
 };
 
 /// The number of rows that are read before yielding to the connections.

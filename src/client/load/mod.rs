@@ -9,17 +9,16 @@ mod turns;
 use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
 
 use bytes::Bytes;
-use serde::Serialize;
-
-pub use loader::{LoadAnswer, LoadValue, Loaded, Loader};
-pub(crate) use turns::OrderedRows;
-
-use super::{Description, IntoKey, Map, Put, wire::v1::PutMode};
 use embergrid_base::{
     load::{LoadInput, LoadMode, LoadOptions, LoadPlan, LoadTarget, RowOutcome},
     row::{Builder, Patcher, RowRef, require_inputs, to_row, to_row_into},
-    types::{Class, Error, Key, Result, RowVersion, Timestamp},
 };
+use embergrid_types::{Class, Error, Key, Result, RowVersion, Timestamp};
+pub use loader::{LoadAnswer, LoadValue, Loaded, Loader};
+use serde::Serialize;
+pub(crate) use turns::OrderedRows;
+
+use super::{Description, IntoKey, Map, Put, wire::v1::PutMode};
 
 /// The outcome of one update, with the row's new version.
 pub type Updated = RowOutcome<RowVersion>;

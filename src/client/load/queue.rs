@@ -9,11 +9,10 @@ use std::{
     mem,
 };
 
+use embergrid_base::row::{Found, KeyLookup};
+use embergrid_types::Key;
+
 use crate::wire::v1::op::Verb;
-use embergrid_base::{
-    row::{Found, KeyLookup},
-    types::Key,
-};
 
 /// The maximum number of updates in a part.
 const PART_UPDATES: usize = 2_048;

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::{Map, wire::v1::op::Verb};
 use embergrid_base::{
     load::LoadInput,
     row::{RowRef, Schema, added_since, with_scores, written_under},
-    types::SchemaId,
 };
+use embergrid_types::SchemaId;
+
+use crate::{Map, wire::v1::op::Verb};
 
 /// The default repacks nothing.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use embergrid_base::{
     load::{ORDERED_ROWS, admissible_row, assign_turns},
     row::entity_key,
-    types::{Key, Turn, WindowKey},
 };
+use embergrid_types::{Key, Turn, WindowKey};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{

@@ -1,10 +1,10 @@
 //! Errors on the wire: as the result of one operation, or as the status of a whole call.
 
+use embergrid_types::{Class, Error};
 use prost::Message;
 use tonic::{Code, Status, metadata::MetadataValue};
 
 use super::v1;
-use embergrid_base::types::{Class, Error};
 
 /// The trailer that carries the class, the message and the hint of a refused call.
 const TRAILER: &str = "embergrid-error-bin";
@@ -126,8 +126,9 @@ pub fn from_status(status: Status) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::ErrorDetail;
+
     use super::*;
-    use embergrid_base::types::ErrorDetail;
 
     #[test]
     fn an_error_survives_the_wire_whole() {

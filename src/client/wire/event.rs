@@ -1,7 +1,8 @@
 //! The names of the kinds of events.
 
+use embergrid_types::{Error, Result, shown_name};
+
 use super::v1::EventKind;
-use embergrid_base::types::{Error, Result, shown_name};
 
 /// Parses the name of an event kind that a subscriber can ask for.
 pub fn event_kind(name: &str) -> Result<EventKind> {

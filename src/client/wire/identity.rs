@@ -1,7 +1,8 @@
 //! The identity of a map: a name can pass to a new map, and an id to a map of another cluster.
 
+use embergrid_types::{Error, Result};
+
 use super::v1::MapIdentity;
-use embergrid_base::types::{Error, Result};
 
 impl MapIdentity {
     /// Checks that `name`, which a client has opened as this map, does not belong to another map now.

@@ -2,10 +2,8 @@
 
 use std::num::{NonZeroI64, NonZeroU64};
 
-use embergrid_base::{
-    row::{Patch, enrichment::MAX_SECTIONS},
-    types::{Error, Precedence, Turn, WindowKey},
-};
+use embergrid_base::row::{Patch, enrichment::MAX_SECTIONS};
+use embergrid_types::{Error, Precedence, Turn, WindowKey};
 use prost::{
     DecodeError, Message,
     encoding::{self, DecodeContext, WireType},

@@ -1,10 +1,9 @@
 //! The parameters of SQL as protobuf.
 
+use embergrid_base::row::{Parameter, Parameters};
+use embergrid_types::{Error, Result, Timestamp, shown_name};
+
 use super::v1::{self, parameter::Kind as Form, value::Kind};
-use embergrid_base::{
-    row::{Parameter, Parameters},
-    types::{Error, Result, Timestamp, shown_name},
-};
 
 /// Encodes parameters.
 ///

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Column, Kind, Schema};
+use embergrid_types::{Error, KeyKind, Result, SchemaId};
+
 use super::v1;
-use embergrid_base::{
-    row::{Column, Kind, Schema},
-    types::{Error, KeyKind, Result, SchemaId},
-};
 
 impl From<KeyKind> for v1::Kind {
     fn from(kind: KeyKind) -> Self {

@@ -3,11 +3,11 @@
 use std::{env, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_api::resource::connection::{ConnectionSpec, S3Connection, Serves};
+use embergrid_client::BackupStore;
+use embergrid_types::{Class, Error, Result, check_local_path};
 
 use crate::{Options, backup_names, files::Store};
-use embergrid_api::resource::connection::{ConnectionSpec, S3Connection, Serves};
-use embergrid_base::types::{Class, Error, Result, check_local_path};
-use embergrid_client::BackupStore;
 
 const S3_SCHEME: &str = "s3://";
 const LOCATIONS: &str = "name a directory, or write `s3://BUCKET/PREFIX`; for another store with the API of S3, also set AWS_ENDPOINT_URL";

@@ -7,16 +7,16 @@ mod archive;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_api::resource::{backup::BackupSpec, connection::ConnectionSpec};
+use embergrid_catalog::{BackupSchedule, Catalog, Command, CompleteBackup};
+use embergrid_client::{BackupStore, BackupWriter};
+use embergrid_node::{budget::Tenant, runtime::Grid};
+use embergrid_service::backup::Backup;
+use embergrid_types::{Backoff, Error, Result};
 use tokio::{task::JoinSet, time::sleep};
 
 pub use self::archive::Archive;
 use crate::{Options, backup_names, files::Store};
-use embergrid_api::resource::{backup::BackupSpec, connection::ConnectionSpec};
-use embergrid_base::types::{Backoff, Error, Result};
-use embergrid_client::{BackupStore, BackupWriter};
-use embergrid_core::catalog::{BackupSchedule, Catalog, Command, CompleteBackup};
-use embergrid_node::{budget::Tenant, runtime::Grid};
-use embergrid_service::backup::Backup;
 
 /// The pauses after failures.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));

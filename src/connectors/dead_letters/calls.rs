@@ -3,22 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
-use serde::{Deserialize, Serialize};
-
-use embergrid_base::{
-    row::Patch,
-    types::{Key, MapId, PartitionId, Precedence, Result, Timestamp},
-};
+use embergrid_base::row::Patch;
 use embergrid_core::{
     ingest::{DeadLetter, Envelope, Place},
     partition::{Op, Origin, PutMode, Request},
-    store::Cursor,
-    store::Record,
+    store::{Cursor, Record},
 };
 use embergrid_net::{Lane, Net};
 use embergrid_node::runtime::Grid;
 use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
+use embergrid_types::{Key, MapId, PartitionId, Precedence, Result, Timestamp};
+use futures_util::future::{join_all, try_join_all};
+use serde::{Deserialize, Serialize};
 
 /// A call is full at so many edits or bytes.
 const EDITS_PER_CALL: usize = 256;

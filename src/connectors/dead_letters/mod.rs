@@ -6,6 +6,11 @@ pub(crate) mod retry;
 
 use std::sync::Arc;
 
+use embergrid_base::row::Schema;
+use embergrid_catalog::{Connector, RunState};
+use embergrid_core::ingest::{DeadLetter, Postmark};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Class, Error, Result};
 use parking_lot::Mutex;
 
 use self::calls::Edit;
@@ -14,15 +19,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
-use embergrid_base::{
-    row::Schema,
-    types::{Class, Error, Result},
-};
-use embergrid_core::{
-    catalog::{Connector, RunState},
-    ingest::{DeadLetter, Postmark},
-};
-use embergrid_node::runtime::Grid;
 
 /// The dead letters of one connector.
 pub(crate) struct DeadLetters {

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use embergrid_base::{row::SortKey, types::Key};
+use embergrid_base::row::SortKey;
+use embergrid_types::Key;
 
 /// A letter that a retry has yet to send.
 #[derive(Debug)]

@@ -10,6 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_api::admin::{Retried, RetryConnector};
+use embergrid_base::row::{Builder, Patcher, Scalar};
+use embergrid_catalog::{Command, ConnectorCommand, RunState, UserId};
+use embergrid_core::ingest::{DeadLetter, Envelope};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, Result};
 
 use super::{
     DeadLetters,
@@ -23,16 +29,6 @@ use crate::{
     source::{self, retry::SourceRetry},
     supervisor::Shared,
 };
-use embergrid_api::admin::{Retried, RetryConnector};
-use embergrid_base::{
-    row::{Builder, Patcher, Scalar},
-    types::{Error, Key, Result},
-};
-use embergrid_core::{
-    catalog::{Command, ConnectorCommand, RunState, UserId},
-    ingest::{DeadLetter, Envelope},
-};
-use embergrid_node::runtime::Grid;
 
 /// A call begins no further page after so many microseconds.
 const CALL_US: u64 = 10_000_000;

@@ -3,12 +3,13 @@
 
 use std::sync::LazyLock;
 
+use embergrid_core::mapping::json_object;
+use embergrid_types::{Error, Result};
+
 use super::{
     Change, Decoder, Fields, Input, Metadata, Old, Reader, Writes, check_size, debezium,
     tree::{Datum, Row, connect},
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_core::mapping::json_object;
 
 /// The headers of a Kafka sink. Other producers have an `op` too.
 static SINK_OP: LazyLock<Input> = LazyLock::new(|| Input::named("op"));

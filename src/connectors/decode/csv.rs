@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 
-use super::{Field, Fields, Input, Mapping, Step};
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::Result,
-};
+use embergrid_base::row::{Kind, Scalar};
 use embergrid_service::row_files::{Dialect, Record, RecordParser, Records, VERSION};
+use embergrid_types::Result;
+
+use super::{Field, Fields, Input, Mapping, Step};
 
 /// Finds the inputs of a mapping in the records under one header.
 pub(super) struct CsvReader {

@@ -2,10 +2,11 @@
 
 use std::iter;
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
 
 use super::{Field, Fields, Input};
-use embergrid_base::{row::Scalar, types::Result};
 
 /// The length that stands for a null value.
 const NULL: u32 = u32::MAX;

@@ -5,15 +5,13 @@
 
 use std::{cell::Cell, collections::HashMap, fmt};
 
+use embergrid_base::row::{Depth, Kind, Scalar, WideIntegers, with_bare_words};
+use embergrid_core::mapping::{Name, in_text, json_object};
+use embergrid_types::{Error, Result};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::{Field, Fields, Input, Mapping, Step, debezium};
-use embergrid_base::{
-    row::{Depth, Kind, Scalar, WideIntegers, with_bare_words},
-    types::{Error, Result},
-};
-use embergrid_core::mapping::{Name, in_text, json_object};
 
 /// Finds the inputs of a mapping in JSON objects.
 pub(super) struct JsonReader {

@@ -1,5 +1,8 @@
 use std::sync::Arc;
 
+use embergrid_base::row::{RowRef, scalar_to_json};
+use embergrid_core::partition::{RecordOp, ReplacementKind};
+use embergrid_types::KeyRef;
 use serde_json::{Value, json};
 
 use super::*;
@@ -8,11 +11,6 @@ use crate::{
     definition::SourceDefinition,
     source::Decoded,
 };
-use embergrid_base::{
-    row::{RowRef, scalar_to_json},
-    types::KeyRef,
-};
-use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const MAP: &str =
     "key = { name = 'id', type = 'i64' }\ncolumns = [{ name = 'n', type = 'i64', nullable = true }]";

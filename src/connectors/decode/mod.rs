@@ -2,7 +2,7 @@
 //! lost.
 //!
 //! The source's `where` comes first. Then the key and each column read the field of their own name, unless
-//! `columns` gives them an [expression](embergrid_core::expr::RecordExpr). A key without a name is called
+//! `columns` gives them an [expression](embergrid_definitions::expr::RecordExpr). A key without a name is called
 //! `key` there. Other fields are ignored, and so are those of generated columns, so a source can read the
 //! output of a sink.
 //!
@@ -44,6 +44,14 @@ mod tests;
 mod text;
 pub(crate) mod tree;
 
+use embergrid_api::resource::source::{Encoding, Envelope};
+pub(crate) use embergrid_core::mapping::{
+    Change, Field, FieldWatch, Fields, Input, MAX_RECORD_BYTES, Mapping, Metadata, NoFields, Old, Writes,
+    check_size, too_long,
+};
+pub(crate) use embergrid_definitions::expr::{Part, Step};
+use embergrid_types::{Error, Result};
+
 pub(crate) use self::headers::Headers;
 pub use self::probe::Probe;
 use self::{
@@ -56,15 +64,6 @@ use self::{
 use crate::{
     definition::SourceDefinition,
     source::{Decoded, Item},
-};
-use embergrid_api::resource::source::{Encoding, Envelope};
-use embergrid_base::types::{Error, Result};
-pub(crate) use embergrid_core::{
-    expr::{Part, Step},
-    mapping::{
-        Change, Field, FieldWatch, Fields, Input, MAX_RECORD_BYTES, Mapping, Metadata, NoFields, Old, Writes,
-        check_size, too_long,
-    },
 };
 
 /// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as

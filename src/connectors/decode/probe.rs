@@ -1,13 +1,12 @@
 //! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own
 //! `probe.rs`.
 
+use embergrid_base::row::Schema;
+use embergrid_core::partition::RecordOp;
+use embergrid_types::{Error, Key, Result};
+
 use super::{Decoder, Metadata, ProtobufReader, Reader};
 use crate::{definition::SourceDefinition, source::Decoded};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Key, Result},
-};
-use embergrid_core::partition::RecordOp;
 
 /// A source that decodes the bytes that it is given, without a cluster or another system.
 pub struct Probe(pub(crate) SourceDefinition);

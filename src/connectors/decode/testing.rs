@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::definition::SourceDefinition;
 use embergrid_api::resource::{
     self,
     connection::{ConnectionSpec, FilesConnection},
     source::SourceSpec,
 };
-use embergrid_base::types::{ConnectorId, NodeId, read_toml};
-use embergrid_core::{
-    binding::admit,
-    catalog::{Catalog, ChangeSet, Command, Connector, Founding, Node, RunState, Source},
-    partition::MapView,
-};
+use embergrid_catalog::{Catalog, ChangeSet, Command, Connector, Founding, Node, RunState, Source};
+use embergrid_core::{binding::admit, partition::MapView};
+use embergrid_types::{ConnectorId, NodeId, read_toml};
+
+use crate::definition::SourceDefinition;
 
 impl SourceDefinition {
     /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither

@@ -1,5 +1,12 @@
 use std::io::Cursor;
 
+use embergrid_base::{
+    row,
+    row::{RowRef, Writer},
+};
+use embergrid_core::partition::RecordOp;
+use embergrid_service::row_files::{self, Dialect, Format, Shape};
+use embergrid_types::{Key, KeyRef, Timestamp};
 use prost::Message as _;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, EnumValueDescriptorProto, FieldDescriptorProto,
@@ -9,12 +16,6 @@ use prost_reflect::prost_types::{
 use serde_json::{Value, json};
 
 use super::*;
-use embergrid_base::{
-    row::{self, RowRef, Writer},
-    types::{Key, KeyRef, Timestamp},
-};
-use embergrid_core::partition::RecordOp;
-use embergrid_service::row_files::{self, Dialect, Format, Shape};
 
 const MAP: &str = "
 key = { name = 'id', type = 'i64', affinity = 'card' }

@@ -1,12 +1,10 @@
 //! Lines of text, whose fields are the named groups of a regular expression.
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result};
 use regex_automata::{PatternID, meta::Regex, nfa::thompson::NFA, util::captures::Captures};
 
 use super::{Field, Fields, Input, Mapping, Step};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
 
 /// The longest line. A search takes time proportional to the line's length times the pattern's size, at
 /// worst.

@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_base::row::SortKey;
+use embergrid_types::{Offset, Result};
+
 use super::{
     input::Input,
     listing::File,
@@ -9,10 +12,6 @@ use super::{
     reader::SAMPLE_BYTES,
 };
 use crate::source::MergeWriter;
-use embergrid_base::{
-    row::SortKey,
-    types::{Offset, Result},
-};
 
 /// Whether a file can be read, as far as footer, header and decompression show. If not, it is set aside.
 pub(super) async fn is_readable(input: &Input, file: &Arc<File>) -> Result<bool> {

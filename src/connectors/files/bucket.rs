@@ -3,6 +3,9 @@
 use std::{error::Error as _, ops::Range, time::Duration};
 
 use bytes::Bytes;
+use embergrid_api::resource::connection::S3Connection;
+use embergrid_catalog::Pattern;
+use embergrid_types::{Error, Result};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
@@ -22,9 +25,6 @@ use super::{
     tables::{FORMATS, MAX_NAMES, Table},
 };
 use crate::Options;
-use embergrid_api::resource::connection::S3Connection;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Pattern;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Allows for the upload of a sink's largest file.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_types::Result;
+
 use super::{
     input::Input,
     is_outdated,
@@ -10,7 +12,6 @@ use super::{
     warnings::Finding,
 };
 use crate::{adapter::Checked, definition::SourceDefinition, source::Item};
-use embergrid_base::types::Result;
 
 /// The most files, and steps in each, that a check reads.
 const CHECKED_FILES: usize = 8;

@@ -10,10 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_types::{Error, Result};
 use rustix::fs::{Mode, OFlags, openat};
 
 use crate::{Options, backup_names};
-use embergrid_base::types::{Error, Result};
 
 /// Without `NONBLOCK`, opening a FIFO would wait for a writer.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK);
@@ -217,7 +217,7 @@ mod tests {
         assert!(read("root/inside", 2).is_err());
         for path in ["outside", "missing", "root/../outside", "root/out", "root/data/log", "root/log", "root"]
         {
-            assert_eq!(read(path, 3).unwrap_err().class, embergrid_base::types::Class::Invalid, "{path}");
+            assert_eq!(read(path, 3).unwrap_err().class, embergrid_types::Class::Invalid, "{path}");
         }
     }
 }

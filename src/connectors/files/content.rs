@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{Error, Offset, Result};
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +17,6 @@ use super::{
     framing::Checksum,
     listing::{Body, File},
 };
-use embergrid_base::types::{Error, Offset, Result};
 
 /// The buffer of a reader that needs only the beginning of a file, and that of a decompressor.
 pub(super) const SMALL_BUFFER_BYTES: usize = 32 << 10;

@@ -14,6 +14,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_api::resource::connection::{FilesConnection, Serves};
+use embergrid_catalog::Pattern;
+use embergrid_types::{Class, Error, Result};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, SeekFrom, fsync, linkat, mkdirat, openat, seek, unlinkat},
     io::Errno,
@@ -27,9 +30,6 @@ use super::{
     tables::Table,
 };
 use crate::Options;
-use embergrid_api::resource::connection::{FilesConnection, Serves};
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::catalog::Pattern;
 
 /// A directory under `connectors.roots`.
 #[derive(Clone)]

@@ -5,6 +5,10 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::row::SortKey;
+use embergrid_core::ingest::Tail;
+use embergrid_types::{Offset, Result, SplitId};
+
 use super::{
     input::Input,
     is_outdated,
@@ -14,11 +18,6 @@ use super::{
     registry::{Entry, Registry},
 };
 use crate::source::{Item, MergeWriter, SourceTask, SplitWriter};
-use embergrid_base::{
-    row::SortKey,
-    types::{Offset, Result, SplitId},
-};
-use embergrid_core::ingest::Tail;
 
 /// In a merge of more files, a reader is opened only when a sample of its records has passed. With more
 /// readers, each is [released](Reader::release) after its turn, so only this many keep pages or zstd windows.

@@ -1,10 +1,10 @@
 //! Splits the bytes of a file into records. The result does not depend on how the bytes arrive.
 
 use bytes::Bytes;
+use embergrid_service::row_files::{Dialect, Records};
+use embergrid_types::Offset;
 
 use crate::decode::MAX_RECORD_BYTES;
-use embergrid_base::types::Offset;
-use embergrid_service::row_files::{Dialect, Records};
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 

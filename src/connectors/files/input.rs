@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::resource::source::Encoding;
+use embergrid_catalog::Pattern;
+use embergrid_types::{Class, Error, Offset, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -23,9 +26,6 @@ use crate::{
     fault::{Fallible, Fault},
     parquet::ParquetFile,
 };
-use embergrid_api::resource::source::Encoding;
-use embergrid_base::types::{Class, Error, Offset, Result};
-use embergrid_core::catalog::Pattern;
 
 /// A request to a bucket fetches so many chunks.
 const CHUNKS_PER_REQUEST: usize = 8;

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{Class, Error, Offset};
 use parking_lot::Mutex;
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     plan::Contents,
     warnings::Finding,
 };
-use embergrid_base::types::{Class, Error, Offset};
 
 /// Backoff for a bad file that has not changed: its cause may be a permission. A new version is tried at
 /// once.

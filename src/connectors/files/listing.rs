@@ -6,11 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::Pattern;
+use embergrid_types::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Object, content::LogBytes, tables::Table};
-use embergrid_base::types::Error;
-use embergrid_core::catalog::Pattern;
 
 /// The files of one listing.
 #[derive(Default)]

@@ -8,6 +8,8 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::Pattern;
+use embergrid_types::{Class, Offset, Result};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
@@ -18,8 +20,6 @@ use super::{
     listing::{Body, File, Listing, Place, stem, tag},
     walk::Found,
 };
-use embergrid_base::types::{Class, Offset, Result};
-use embergrid_core::catalog::Pattern;
 
 /// The most descriptors that a source holds: those of the files that were written last.
 const MAX_HELD: usize = 512;

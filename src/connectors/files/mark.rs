@@ -2,9 +2,9 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use bytes::{Buf, BufMut};
+use embergrid_types::Offset;
 
 use super::listing::{File, tag};
-use embergrid_base::types::Offset;
 
 /// The extent to which a version of a file was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

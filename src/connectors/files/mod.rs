@@ -38,6 +38,9 @@ mod warnings;
 
 use std::sync::Arc;
 
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_types::{Class, Error, Result};
+
 use self::task::FileTask;
 pub(crate) use self::{
     check::check_source,
@@ -46,8 +49,6 @@ pub(crate) use self::{
     store::{Object, Store},
 };
 use crate::{Options, fault::Fallible, source::SourceTask};
-use embergrid_api::resource::connection::ConnectionSpec;
-use embergrid_base::types::{Class, Error, Result};
 
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<()> {
     Store::open(options, connection)?.check().await

@@ -1,11 +1,11 @@
 //! Files, for `tests/fuzz`.
 
 use bytes::Bytes;
+use embergrid_core::partition::RecordOp;
+use embergrid_types::{Key, Result};
 
 use super::records::{Records, TextFormat};
 use crate::{decode::Probe, source::Item};
-use embergrid_base::types::{Key, Result};
-use embergrid_core::partition::RecordOp;
 
 impl Probe {
     /// Splits a file that arrives in chunks into records, and decodes them. A bad header is the only record.

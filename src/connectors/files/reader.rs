@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Offset, Result};
 use parking_lot::Mutex;
 
 use super::{Scratch, blocking, content::Content, listing::File, records::Records};
 use crate::{parquet::ParquetFile, source::Item};
-use embergrid_base::types::{Offset, Result};
 
 /// The bytes of text that are read at once, and those that are read to see how a file begins.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;

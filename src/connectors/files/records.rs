@@ -3,6 +3,8 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_api::resource::source::Encoding;
+use embergrid_types::{Offset, Result};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -18,8 +20,6 @@ use crate::{
         retry::{RetryDecoder, incomplete},
     },
 };
-use embergrid_api::resource::source::Encoding;
-use embergrid_base::types::{Offset, Result};
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;

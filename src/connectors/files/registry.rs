@@ -3,13 +3,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_catalog::{Split, SplitChange};
+use embergrid_types::{Offset, SplitId};
+
 use super::{
     listing::{File, Place},
     mark::{Extent, Mark},
     records::boundary,
 };
-use embergrid_base::types::{Offset, SplitId};
-use embergrid_core::catalog::{Split, SplitChange};
 
 /// The key among the catalog's finished files that holds [`Registry::started_ms`].
 const START_KEY: u64 = 0;

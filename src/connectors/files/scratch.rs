@@ -2,10 +2,10 @@
 
 use std::{io, path::PathBuf};
 
+use embergrid_types::Error;
 use tempfile::SpooledTempFile;
 
 use crate::Options;
-use embergrid_base::types::Error;
 
 /// A file up to this size stays in memory, and needs no descriptor.
 const MEMORY_BYTES: usize = 32 << 10;

@@ -3,14 +3,14 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_api::resource::connection::ConnectionSpec;
+use embergrid_catalog::Pattern;
+use embergrid_types::{Error, Result};
 
 #[cfg(feature = "s3")]
 use super::bucket::Bucket;
 use super::{directory::Directory, listing::Listing, tables::Table};
 use crate::Options;
-use embergrid_api::resource::connection::ConnectionSpec;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Pattern;
 
 /// The files of a connection of type `files` or `s3`. Paths are relative to it, with `/`. Clones share the
 /// client.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 /// For each format: its name, its directory of metadata, and a part of some file name in there.
 pub(super) const FORMATS: [(&str, &str, &str); 3] =

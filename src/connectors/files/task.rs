@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use embergrid_api::resource::source::Start;
+use embergrid_catalog::{MAX_SPLITS, Seek, Split, SplitChange};
+use embergrid_types::{Class, Error, Offset, Result};
+
 use super::{
     admission::{FirstEvents, is_readable},
     blocking,
@@ -18,9 +22,6 @@ use crate::{
     fault::{Fallible, Fault},
     source::{MergeWriter, Positions, SourceTask},
 };
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Class, Error, Offset, Result};
-use embergrid_core::catalog::{MAX_SPLITS, Seek, Split, SplitChange};
 
 /// The time between two listings is at least so many times as long as one takes.
 const PAUSE_PER_LISTING: u64 = 10;

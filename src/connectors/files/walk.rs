@@ -5,13 +5,14 @@ use std::{
     path::Path,
 };
 
+use embergrid_catalog::Pattern;
+use embergrid_types::{Error, Result};
+
 use super::{
     confine::{Confinement, failed},
     directory::{Directory, optional},
     listing::Listing,
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Pattern;
 
 /// A regular file.
 pub(super) struct Found {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{source::Encoding, warning::WarningKind};
-use embergrid_base::types::Error;
-use embergrid_core::catalog::{MAX_SPLITS, Source};
+use embergrid_catalog::{MAX_SPLITS, Source};
+use embergrid_types::Error;
 
 /// The age at which a condition is reported if it is normal while a file is being written or rotated.
 const SETTLED_US: u64 = 2_000_000;

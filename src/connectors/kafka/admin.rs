@@ -3,6 +3,8 @@
 
 use std::{ffi::CStr, time::Duration};
 
+use embergrid_api::resource::source::Start;
+use embergrid_types::Result;
 use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer},
@@ -14,8 +16,6 @@ use super::{
     errors::{Failure, missing_topic},
     ffi::{self, Topic},
 };
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::Result;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 

@@ -2,6 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery, source::Start};
+use embergrid_catalog::MAX_SPLITS;
+use embergrid_types::{Error, Result};
+
 use super::{
     admin::{self, Admin, End},
     checkpoints::Checkpoints,
@@ -18,9 +22,6 @@ use crate::{
     definition::{SinkDefinition, SourceDefinition},
     source::Item,
 };
-use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery, source::Start};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::MAX_SPLITS;
 
 /// A sample has the records that have come within this time.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use embergrid_api::resource::source::Start;
+use embergrid_catalog::Checkpoint;
+use embergrid_types::{Error, Result};
+
 use super::{
     admin::{Admin, End},
     client::Endpoint,
     reader::Reader,
 };
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Checkpoint;
 
 /// The key of every record.
 pub(super) const KEY: &[u8] = b"checkpoint";

@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::connection::KafkaConnection;
+use embergrid_types::{Error, Result};
 use parking_lot::Mutex;
 use rdkafka::{
     ClientConfig, ClientContext,
@@ -27,8 +29,6 @@ use super::{
     settings,
 };
 use crate::Options;
-use embergrid_api::resource::connection::KafkaConnection;
-use embergrid_base::types::{Error, Result};
 
 /// The longest time for which a client's thread waits for an event.
 pub(super) const POLL: Duration = Duration::from_millis(100);

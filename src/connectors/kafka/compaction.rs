@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_api::resource::{sink::Removals, warning::WarningKind};
+use embergrid_types::Result;
+
 use super::admin::Admin;
 use crate::{definition::SinkDefinition, status::TaskStatus};
-use embergrid_api::resource::{sink::Removals, warning::WarningKind};
-use embergrid_base::types::Result;
 
 /// The pause between two reads of the topic's `cleanup.policy`.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -1,9 +1,9 @@
 //! librdkafka's errors, with their remedies.
 
+use embergrid_types::Error;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
 use super::settings::ALLOWED_OPTIONS;
-use embergrid_base::types::Error;
 
 /// A failure as librdkafka reports it.
 #[derive(Clone, Debug)]

@@ -1,5 +1,9 @@
 //! The key of a Kafka record, which has a serializer of its own. A key whose encoding is in doubt is refused.
 
+use embergrid_api::resource::{connection::KafkaConnection, source::KeyEncoding};
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result};
+
 use super::{
     reader::Record,
     registry::{Registry, SchemaId},
@@ -10,11 +14,6 @@ use crate::{
         tree::{Datum, connect},
     },
     definition::SourceDefinition,
-};
-use embergrid_api::resource::{connection::KafkaConnection, source::KeyEncoding};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
 };
 
 const HINT: &str = "set the source's `key_encoding` to `long`, `int`, `avro`, `json` or `text`";

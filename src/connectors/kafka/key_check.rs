@@ -1,7 +1,7 @@
 //! Samples whether the keys of records name their rows. If they do not, a tombstone would remove the row of
 //! another record.
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// Every key is compared until so many in succession have matched, and then one in so many.
 const RUN: u64 = 127;

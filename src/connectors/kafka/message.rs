@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::sink::Removals;
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_core::partition::MapView;
+use embergrid_types::{Error, Key, KeyRef, Result};
 use rdkafka::message::{Header, OwnedHeaders};
 
 use crate::{
     definition::SinkDefinition,
     sink::{Change, Op, Rivals},
 };
-use embergrid_api::resource::sink::Removals;
-use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::{Error, Key, KeyRef, Result},
-};
-use embergrid_core::partition::MapView;
 
 /// An upper bound of the bytes that the headers and the framing of a batch add to one record.
 const OVERHEAD_BYTES: usize = 200;

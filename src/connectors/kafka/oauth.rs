@@ -2,14 +2,14 @@
 
 use std::sync::{Arc, mpsc};
 
+use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
+use embergrid_net::http_client::{Http, escape};
+use embergrid_node::runtime::Clock;
+use embergrid_types::{Error, Result};
 use rdkafka::client::OAuthToken;
 use tokio::runtime::Handle;
 
 use crate::Options;
-use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
-use embergrid_base::types::{Error, Result};
-use embergrid_net::http_client::{Http, escape};
-use embergrid_node::runtime::Clock;
 
 /// The lifetime of a token whose endpoint states none. It is short, since renewing early does no harm.
 const DEFAULT_LIFETIME_S: u64 = 60;

@@ -1,9 +1,10 @@
 //! Avro, for `tests/fuzz`.
 
+use embergrid_core::partition::RecordOp;
+use embergrid_types::{Key, Result};
+
 use super::avro::Schema;
 use crate::decode::{Decoder, Probe};
-use embergrid_base::types::{Key, Result};
-use embergrid_core::partition::RecordOp;
 
 impl Probe {
     /// Decodes Avro data by its writer's schema, which later versions may follow, each after a zero byte.

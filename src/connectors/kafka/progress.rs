@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 /// The batches that may not be committed: the offset after each, and the time of its first record.
 #[derive(Default)]

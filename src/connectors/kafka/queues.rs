@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_types::Result;
 use rdkafka::{consumer::base_consumer::PartitionQueue, error::KafkaError};
 use tokio::sync::Notify;
 
@@ -14,7 +15,6 @@ use super::{
     reader::{Reader, Record},
     tail::Polled,
 };
-use embergrid_base::types::Result;
 
 /// The settings of a consumer with a queue for each of so many partitions. They share 4 MiB, and each holds
 /// at least two chunks of the merge: a queue that one chunk drains was never full.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_types::{Error, Result, Timestamp};
 use rdkafka::{
     Message, Offset, TopicPartitionList,
     consumer::{BaseConsumer, CommitMode, Consumer, base_consumer::PartitionQueue},
@@ -18,7 +19,6 @@ use super::{
     ffi,
 };
 use crate::decode::Headers;
-use embergrid_base::types::{Error, Result, Timestamp};
 
 /// The size at which a batch is full. Three exist at a time: one is filled, one queued, one decoded.
 const BATCH_BYTES: usize = 256 << 10;

@@ -7,6 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_api::resource::{
+    connection::KafkaConnection,
+    source::{Encoding, Tombstones, WriteMode},
+};
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::{Error, Offset, Result};
 use futures_util::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,12 +30,6 @@ use crate::{
         retry::{RetryDecoder, incomplete},
     },
 };
-use embergrid_api::resource::{
-    connection::KafkaConnection,
-    source::{Encoding, Tombstones, WriteMode},
-};
-use embergrid_base::types::{Error, Offset, Result};
-use embergrid_core::catalog::DeleteEffect;
 
 /// The header that has the schema id of a value without a prefix.
 const SCHEMA_HEADER: &str = "__value_schema_id";

@@ -2,6 +2,10 @@
 
 use std::{collections::HashMap, fmt};
 
+use embergrid_api::resource::connection::KafkaConnection;
+use embergrid_net::http_client::{Http, escape};
+use embergrid_service::row_files::logical::uuid_text;
+use embergrid_types::{Error, Result};
 use serde_json::Value;
 
 use super::avro::Schema;
@@ -9,10 +13,6 @@ use crate::{
     Options,
     decode::{check_size, tree::Datum},
 };
-use embergrid_api::resource::connection::KafkaConnection;
-use embergrid_base::types::{Error, Result};
-use embergrid_net::http_client::{Http, escape};
-use embergrid_service::row_files::logical::uuid_text;
 
 /// The cache is cleared when it has so many schemas.
 const MAX_CACHED: usize = 256;

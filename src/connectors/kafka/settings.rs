@@ -1,11 +1,11 @@
 //! The librdkafka settings of a connection.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
+use embergrid_types::{Error, Result, shown_name};
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
 use crate::Options;
-use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
-use embergrid_base::types::{Error, Result, shown_name};
 
 /// The allow-list of `options`. Other settings load libraries, run commands, read files, or would break a
 /// guarantee.

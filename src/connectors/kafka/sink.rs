@@ -5,6 +5,9 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery};
+use embergrid_catalog::Checkpoint;
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
@@ -25,9 +28,6 @@ use crate::{
     sink::{Item, Policy, Rejected, Rivals, Target},
     status::TaskStatus,
 };
-use embergrid_api::resource::{connection::KafkaConnection, sink::Delivery};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Checkpoint;
 
 /// The timeout of the calls that begin and end transactions.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_catalog::{Split, SplitChange};
+use embergrid_types::{Offset, SplitId};
+
 use super::ffi::Topic;
-use embergrid_base::types::{Offset, SplitId};
-use embergrid_core::catalog::{Split, SplitChange};
 
 /// The identity of a split: `TOPIC/TOPIC_ID/PARTITION`.
 pub(super) fn identity(name: &str, topic: Topic, partition: usize) -> String {

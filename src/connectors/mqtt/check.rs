@@ -3,6 +3,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_api::resource::{
+    connection::MqttConnection,
+    source::{SourceSpec, Start},
+};
+use embergrid_base::row::Expiry;
+use embergrid_node::runtime::Clock;
+use embergrid_types::{Error, Result};
+
 use super::{
     client::{Client, Session},
     reader,
@@ -13,15 +21,6 @@ use crate::{
     decode::{Decoder, Mapping, Part},
     definition::SourceDefinition,
 };
-use embergrid_api::resource::{
-    connection::MqttConnection,
-    source::{SourceSpec, Start},
-};
-use embergrid_base::{
-    row::Expiry,
-    types::{Error, Result},
-};
-use embergrid_node::runtime::Clock;
 
 /// The time for which a dry run listens for messages.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);

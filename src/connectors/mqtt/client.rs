@@ -7,6 +7,8 @@
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
+use embergrid_api::resource::connection::MqttConnection;
+use embergrid_types::{Error, Result};
 use rumqttc::{
     ConnAck, Connect, ConnectAuth, ConnectProperties, ConnectReturnCode, Disconnect, DisconnectReasonCode,
     Packet, QoS, RetainForwardRule, SubAck, Subscribe, SubscribeFilter, SubscribeReasonCode,
@@ -21,8 +23,6 @@ use tokio_rustls::TlsConnector;
 
 use super::frame::{Deframer, Frame, Message};
 use crate::{Options, decode::MAX_RECORD_BYTES};
-use embergrid_api::resource::connection::MqttConnection;
-use embergrid_base::types::{Error, Result};
 
 /// The most messages that the broker may send before they are acknowledged.
 pub(super) const RECEIVE_MAXIMUM: u16 = 4096;

@@ -4,10 +4,10 @@
 //! it claims to be, ends the connection. The broker would send it again for ever.
 
 use bytes::{Buf, Bytes, BytesMut};
+use embergrid_types::{Error, Result};
 use rumqttc::Packet;
 
 use crate::decode::{Headers, MAX_RECORD_BYTES};
-use embergrid_base::types::{Error, Result};
 
 /// The part of a longer message that is kept: enough for any topic, and for its dead letter.
 const HEAD_BYTES: usize = 192 << 10;

@@ -6,10 +6,10 @@
 //! subscription by ending it, so a session has several: each check uses up one, and all are renewed once it
 //! has passed.
 
+use embergrid_types::{Error, Result};
 use rumqttc::{Packet, SubAck, SubscribeReasonCode, UnsubAck, UnsubAckReason, Unsubscribe};
 
 use super::client::{Client, subscription};
-use embergrid_base::types::{Error, Result};
 
 /// So many tasks in a row must die between check and renewal before an intact session is taken for lost.
 const MARKERS: u16 = 4;

@@ -24,6 +24,10 @@ mod frame;
 mod marker;
 mod reader;
 
+use embergrid_api::resource::connection::MqttConnection;
+use embergrid_catalog::{Seek, Split, SplitChange};
+use embergrid_types::{Error, Offset, Result};
+
 use self::client::{Client, Session};
 pub(crate) use self::{
     check::{check_connection, check_source},
@@ -34,9 +38,6 @@ use crate::{
     fault::{Fallible, Fault},
     source::{SourceTask, SplitWriter},
 };
-use embergrid_api::resource::connection::MqttConnection;
-use embergrid_base::types::{Error, Offset, Result};
-use embergrid_core::catalog::{Seek, Split, SplitChange};
 
 pub(crate) async fn run_source(task: &SourceTask, connection: &MqttConnection) -> Fallible<()> {
     let decoder = check::checked_decoder(&task.definition, connection)?;

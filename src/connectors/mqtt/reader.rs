@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_types::{Offset, Result, Timestamp};
 use futures_util::future::BoxFuture;
 use rumqttc::{Packet, PubAck};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -22,7 +23,6 @@ use crate::{
     },
     status::Lag,
 };
-use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval at which the lag is updated, and a ping is sent if one is due.
 const TICK: Duration = Duration::from_millis(500);

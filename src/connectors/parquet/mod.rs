@@ -36,6 +36,8 @@ mod target;
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+use embergrid_types::Result;
 use tokio::runtime::Handle;
 
 pub(crate) use self::{
@@ -44,8 +46,6 @@ pub(crate) use self::{
     target::{check_sink, open_target},
 };
 use crate::files::{Object, Store, blocking};
-use embergrid_base::types::Result;
-use embergrid_service::row_files::parquet::{Footer, RandomAccess};
 
 /// The column in which a sink writes the kind of a change.
 const OP: &str = "__op";

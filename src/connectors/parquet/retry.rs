@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use embergrid_types::{Error, Offset, Result};
 use futures_util::future::BoxFuture;
 
 use super::ParquetFile;
@@ -15,7 +16,6 @@ use crate::{
         retry::{RetryDecoder, incomplete},
     },
 };
-use embergrid_base::types::{Error, Offset, Result};
 
 struct Rereader<'a> {
     source: &'a SourceDefinition,

@@ -1,6 +1,9 @@
 //! Decodes the rows of one file by a source's mapping.
 
 use bytes::Bytes;
+use embergrid_base::row::{Scalar, SortKey, scalar_to_json};
+use embergrid_service::row_files::parquet::{Batch, Footer, Place, Value};
+use embergrid_types::{Error, Result, nearest};
 
 use super::OP;
 use crate::{
@@ -9,11 +12,6 @@ use crate::{
     sink::Op,
     source::Decoded,
 };
-use embergrid_base::{
-    row::{Scalar, SortKey, scalar_to_json},
-    types::{Error, Result, nearest},
-};
-use embergrid_service::row_files::parquet::{Batch, Footer, Place, Value};
 
 /// Longer values are left out of a dead letter.
 const MAX_SHOWN_BYTES: usize = 16 << 10;

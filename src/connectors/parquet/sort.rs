@@ -2,6 +2,12 @@
 
 use std::io;
 
+use embergrid_base::row::{EventOrder, SortKey};
+use embergrid_service::row_files::{
+    EventSorter, OrderCheck,
+    parquet::{Batch, Footer, Reader},
+};
+use embergrid_types::{Error, Key, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -9,14 +15,6 @@ use super::{
     spill::{Spill, SpillWriter, pack},
 };
 use crate::{definition::SourceDefinition, files::Scratch};
-use embergrid_base::{
-    row::{EventOrder, SortKey},
-    types::{Error, Key, Result},
-};
-use embergrid_service::row_files::{
-    EventSorter, OrderCheck,
-    parquet::{Batch, Footer, Reader},
-};
 
 /// The memory for the rows of one run, in bytes. Two runs are in memory at a time.
 const RUN_BYTES: usize = 32 << 20;

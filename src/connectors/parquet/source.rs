@@ -3,6 +3,8 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
+use embergrid_types::{Error, Offset, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -17,8 +19,6 @@ use crate::{
     files::{Object, Scratch, Store},
     source::{Context, Item},
 };
-use embergrid_base::types::{Error, Offset, Result};
-use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
 
 /// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a
 /// dictionary repeats values.

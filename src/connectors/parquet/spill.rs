@@ -5,6 +5,9 @@ use std::{
     ops::Range,
 };
 
+use embergrid_base::row::{Scalar, VectorRef};
+use embergrid_service::row_files::parquet::Value;
+use embergrid_types::{Error, Result, Timestamp};
 use tempfile::SpooledTempFile;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -12,11 +15,6 @@ use crate::{
     decode::{MAX_RECORD_BYTES, too_long},
     files::Scratch,
 };
-use embergrid_base::{
-    row::{Scalar, VectorRef},
-    types::{Error, Result, Timestamp},
-};
-use embergrid_service::row_files::parquet::Value;
 
 /// [Packed](pack) rows with their numbers.
 pub(super) struct Spill {

@@ -2,6 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_api::resource::sink::SinkSpec;
+use embergrid_base::row::{Kind, RowRef, Scalar, Schema};
+use embergrid_catalog::{Checkpoint, Pattern};
+use embergrid_service::row_files::parquet::Writer;
+use embergrid_types::{Error, KeyRef, Result};
 use futures_util::future::BoxFuture;
 
 use super::{OP, blocking, read_footer};
@@ -12,13 +17,6 @@ use crate::{
     sink::{Change, Item, Policy, Rejected, Target},
     status::TaskStatus,
 };
-use embergrid_api::resource::sink::SinkSpec;
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema},
-    types::{Error, KeyRef, Result},
-};
-use embergrid_core::catalog::{Checkpoint, Pattern};
-use embergrid_service::row_files::parquet::Writer;
 
 /// The key in a footer of the sink's external name.
 const OWNER: &str = "embergrid.sink";

@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, fmt::Display, io};
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 /// The classes of SQLSTATE whose messages are about sessions, privileges and objects. Any other may quote a
 /// row.

@@ -45,13 +45,14 @@ mod text;
 
 use std::sync::Arc;
 
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_types::Result;
+
 pub(crate) use self::{
     sink::{check_sink, open_target},
     source::{check_source, clean_up_source, retry::retry_decoder, run_source, watch_source},
 };
 use crate::Options;
-use embergrid_api::resource::connection::PostgresConnection;
-use embergrid_base::types::Result;
 
 /// Checks that the role can log in to the database.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &PostgresConnection) -> Result<()> {

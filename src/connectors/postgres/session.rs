@@ -2,6 +2,8 @@
 
 use std::{ops::Deref, time::Duration};
 
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_types::Result;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
@@ -10,8 +12,6 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::error::{failed, lost, pooled, unexpected};
 use crate::Options;
-use embergrid_api::resource::connection::PostgresConnection;
-use embergrid_base::types::Result;
 
 /// The longest time for connecting and logging in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,8 @@
 //! The names of tables and columns, and their description in the server's catalog.
 
+use embergrid_types::{Error, Result};
+
 use super::{error::failed, session::Session};
-use embergrid_base::types::{Error, Result};
 
 /// The server cuts longer identifiers.
 const MAX_IDENTIFIER_BYTES: usize = 63;

@@ -2,10 +2,11 @@
 
 use std::{fmt::Write, iter::Peekable, str::Chars};
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Timestamp;
 use serde_json::Value;
 
 use crate::decode::tree::infinite_time;
-use embergrid_base::{row::Scalar, types::Timestamp};
 
 /// The most dimensions of an array in PostgreSQL.
 const MAX_DIMENSIONS: usize = 6;

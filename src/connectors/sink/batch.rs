@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, Item, Op, Rejected};
-use embergrid_base::types::PartitionId;
 use embergrid_core::feed::{Event, EventKind};
+use embergrid_types::PartitionId;
+
+use super::{Change, Item, Op, Rejected};
 
 /// A batch takes no further notice once it has so many items, or rows of so many bytes.
 const MAX_ITEMS: usize = 16_384;

@@ -1,18 +1,16 @@
 //! The dead letter of a rejected change.
 
+use embergrid_base::row::{MAX_ROW_BYTES, RowRef, to_json};
+use embergrid_catalog::Map;
+use embergrid_core::{
+    ingest::{DeadLetter, Place},
+    store::Record,
+};
+use embergrid_types::{Key, Offset, codec};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Change, Rejected};
-use embergrid_base::{
-    row::{MAX_ROW_BYTES, RowRef, to_json},
-    types::{Key, Offset, codec},
-};
-use embergrid_core::{
-    catalog::Map,
-    ingest::{DeadLetter, Place},
-    store::Record,
-};
 
 pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> DeadLetter {
     let Change { row, version, partition, position, .. } = change;

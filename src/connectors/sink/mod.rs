@@ -31,6 +31,14 @@ mod task;
 
 use std::sync::Arc;
 
+use embergrid_api::resource::sink::{Removals, Updates};
+use embergrid_catalog::{Command, ConnectorCommand, Sink, SinkStart};
+use embergrid_core::{
+    feed::{EventKind, EventKinds},
+    ingest::{CommitPolicy, ResumeError, SinkWriter},
+};
+use embergrid_node::runtime::{Grid, Subscription};
+use embergrid_types::{Error, Result};
 use tokio::sync::watch;
 
 use self::{moves::Arbiter, task::Task};
@@ -46,14 +54,6 @@ use crate::{
     status::TaskStatus,
     supervisor::require_lease,
 };
-use embergrid_api::resource::sink::{Removals, Updates};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::{
-    catalog::{Command, ConnectorCommand, Sink, SinkStart},
-    feed::{EventKind, EventKinds},
-    ingest::{CommitPolicy, ResumeError, SinkWriter},
-};
-use embergrid_node::runtime::{Grid, Subscription};
 
 /// Runs a sink until it has to start again.
 pub(crate) async fn run(grid: &Grid, definition: SinkDefinition, status: &Arc<TaskStatus>) -> Fallible<()> {

@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-
-use super::{Change, Item};
-use embergrid_base::types::{Key, MapId, PartitionId, Result};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
+use embergrid_types::{Key, MapId, PartitionId, Result};
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Item};
 
 /// The longest wait while the map has both versions, in microseconds: a removal may commit after the put of
 /// its move.
@@ -134,8 +134,9 @@ impl PartitionRequest for FindKeys {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::KeyRef;
+
     use super::*;
-    use embergrid_base::types::KeyRef;
 
     #[test]
     fn a_version_loses_once_the_map_has_only_its_rival() {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use embergrid_catalog::{Checkpoint, Command, ConnectorCommand, Sink};
+use embergrid_node::runtime::Grid;
 use tokio::sync::watch;
 
 use super::Policy;
-use embergrid_core::catalog::{Checkpoint, Command, ConnectorCommand, Sink};
-use embergrid_node::runtime::Grid;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 

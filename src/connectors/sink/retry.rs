@@ -6,6 +6,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_api::resource::sink::Removals;
+use embergrid_base::row::RowRef;
+use embergrid_core::{filter::RowFilter, store::Record};
+use embergrid_definitions::expr::StepBudget;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, PartitionId, Result, Seq, codec};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -17,13 +23,6 @@ use crate::{
     },
     definition::SinkDefinition,
 };
-use embergrid_api::resource::sink::Removals;
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, Key, PartitionId, Result, Seq, codec},
-};
-use embergrid_core::{expr::StepBudget, filter::RowFilter, store::Record};
-use embergrid_node::runtime::Grid;
 
 /// The longest wait for the task to commit a page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);

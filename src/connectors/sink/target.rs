@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use embergrid_catalog::Checkpoint;
+use embergrid_core::store::Record;
+use embergrid_types::{Error, Key, PartitionId, Position, RemovalCause, RowVersion};
 use futures_util::future::BoxFuture;
 
 use crate::fault::Fallible;
-use embergrid_base::types::{Error, Key, PartitionId, Position, RemovalCause, RowVersion};
-use embergrid_core::{catalog::Checkpoint, store::Record};
 
 /// A connection to the target of a sink.
 ///

@@ -2,6 +2,16 @@
 
 use std::ops::ControlFlow;
 
+use embergrid_api::resource::warning::WarningKind;
+use embergrid_base::row::RowRef;
+use embergrid_catalog::Checkpoint;
+use embergrid_core::{
+    fan_in::Notice,
+    feed::Event,
+    ingest::{Commit, Committed, SinkWriter},
+};
+use embergrid_node::runtime::{Grid, Subscription};
+use embergrid_types::{Error, PartitionId};
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
@@ -18,18 +28,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
-use embergrid_api::resource::warning::WarningKind;
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, PartitionId},
-};
-use embergrid_core::{
-    catalog::Checkpoint,
-    fan_in::Notice,
-    feed::Event,
-    ingest::{Commit, Committed, SinkWriter},
-};
-use embergrid_node::runtime::{Grid, Subscription};
 
 /// The interval at which a task without a lease checks for one.
 const LEASE_POLL_US: u64 = 50_000;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::{CatalogVersion, Error, MapId, NodeId, Offset, PartitionId, Result, SplitId};
 use embergrid_core::partition::{BatchReply, SourceBatch, Watermark};
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
 use embergrid_service::gather::{self, PartitionRequest, Parts, gather};
+use embergrid_types::{CatalogVersion, Error, MapId, NodeId, Offset, PartitionId, Result, SplitId};
+use serde::{Deserialize, Serialize};
 
 /// The timeout of a call with records. It ends earlier if the other node is marked as down.
 const INGEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_core::ingest::Payload;
+use embergrid_types::{Offset, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{decode::Headers, files::Object};
-use embergrid_base::types::{Offset, Timestamp};
-use embergrid_core::ingest::Payload;
 
 /// The metadata of a record. All builds have all variants, so they agree on the encoding.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

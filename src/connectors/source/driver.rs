@@ -3,6 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_api::resource::source::Order;
+use embergrid_base::row::{RowRef, to_json};
+use embergrid_catalog::Source;
+use embergrid_core::{
+    ingest::{DeadLetter, Place, Progress, Refused, SourceReader},
+    partition::{BatchReply, MapView, RecordOp, SourceBatch, redact_error},
+};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, NodeId, Offset, PartitionId, Result, SplitId, codec};
 use futures_util::{
     FutureExt, StreamExt,
     future::{BoxFuture, OptionFuture},
@@ -23,17 +32,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
-use embergrid_api::resource::source::Order;
-use embergrid_base::{
-    row::{RowRef, to_json},
-    types::{Error, NodeId, Offset, PartitionId, Result, SplitId, codec},
-};
-use embergrid_core::{
-    catalog::Source,
-    ingest::{DeadLetter, Place, Progress, Refused, SourceReader},
-    partition::{BatchReply, MapView, RecordOp, SourceBatch, redact_error},
-};
-use embergrid_node::runtime::Grid;
 
 /// A source stops reading while its uncommitted records have so many bytes. Its client's buffers may take
 /// twice that, and the rest of its 16 MiB is for the batches in flight.

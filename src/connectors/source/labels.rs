@@ -6,9 +6,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use embergrid_catalog::{Command, ConnectorCommand};
+use embergrid_types::Result;
+
 use super::driver::Driver;
-use embergrid_base::types::Result;
-use embergrid_core::catalog::{Command, ConnectorCommand};
 
 /// The pause before another attempt to reach the catalog.
 const PAUSE: Duration = Duration::from_millis(500);

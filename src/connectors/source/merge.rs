@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Decoded, Item, SplitWriter, driver::Driver};
-use embergrid_base::{
-    row::{SortKey, enrichment::is_future},
-    types::{Offset, SplitId, Timestamp},
-};
+use embergrid_base::row::{SortKey, enrichment::is_future};
 use embergrid_core::{
     ingest::{Held, Merge, Tail},
     partition::MapView,
 };
+use embergrid_types::{Offset, SplitId, Timestamp};
+
+use super::{Decoded, Item, SplitWriter, driver::Driver};
 
 /// The most records that are taken out of the merge at once.
 const FLUSH_RECORDS: usize = 1024;

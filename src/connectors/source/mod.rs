@@ -15,6 +15,11 @@ mod writer;
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, Command, ConnectorCommand, Seek, Source, Split, SplitChange};
+pub(crate) use embergrid_core::mapping::Decoded;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Offset, Result, SplitId, Timestamp};
+
 pub(crate) use self::{
     calls::serve,
     context::Context,
@@ -29,10 +34,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::TaskStatus,
 };
-use embergrid_base::types::{Error, Offset, Result, SplitId, Timestamp};
-use embergrid_core::catalog::{Catalog, Command, ConnectorCommand, Seek, Source, Split, SplitChange};
-pub(crate) use embergrid_core::mapping::Decoded;
-use embergrid_node::runtime::Grid;
 
 /// One attempt to run a source on this node. Clones share all state.
 #[derive(Clone)]

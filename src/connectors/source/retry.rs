@@ -4,6 +4,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use embergrid_catalog::{Command, DeleteEffect, NewJob, RunState};
+use embergrid_core::{
+    ingest::{DeadLetter, Place, Retry, Ruling, holds},
+    partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, is_refusal, redact_error},
+    store::Record,
+};
+use embergrid_node::runtime::{Grid, RetryBudget};
+use embergrid_types::{Class, Error, Key, Result, RowVersion, SplitId, codec};
 use futures_util::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
 
@@ -19,14 +27,6 @@ use crate::{
     definition::SourceDefinition,
     status::TaskStatus,
 };
-use embergrid_base::types::{Class, Error, Key, Result, RowVersion, SplitId, codec};
-use embergrid_core::{
-    catalog::{Command, DeleteEffect, NewJob, RunState},
-    ingest::{DeadLetter, Place, Retry, Ruling, holds},
-    partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, is_refusal, redact_error},
-    store::Record,
-};
-use embergrid_node::runtime::{Grid, RetryBudget};
 
 /// The most records in flight. Those of one partition, and so of one row or entity, share a lane.
 const LANES: u16 = 12;

@@ -3,6 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_core::{
+    ingest::{DeadLetter, RecordEvent},
+    mapping::{Decoded, Writes},
+    partition::RecordOp,
+};
+use embergrid_types::{Offset, Result, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -10,12 +16,6 @@ use super::{
     driver::{Driver, State},
 };
 use crate::status::Observed;
-use embergrid_base::types::{Offset, Result, SplitId};
-use embergrid_core::{
-    ingest::{DeadLetter, RecordEvent},
-    mapping::{Decoded, Writes},
-    partition::RecordOp,
-};
 
 /// The most records that are queued under one lock.
 const STEP_RECORDS: usize = 256;

@@ -1,9 +1,9 @@
 //! Fetching model files from other nodes.
 
 use bytes::Bytes;
+use embergrid_types::{Class, Digest};
 
 use super::*;
-use embergrid_base::types::{Class, Digest};
 
 fn version(bytes: &Bytes) -> Command {
     model("m", bytes, vec!["a".into()])

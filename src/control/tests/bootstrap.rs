@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::Incarnation;
+
 use super::*;
-use embergrid_base::types::Incarnation;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_found_one_cluster_and_each_proposes() {

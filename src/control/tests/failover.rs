@@ -1,9 +1,10 @@
 //! Proposals across leader failures and restarts.
 
-use super::*;
 use embergrid_api::resource::Outcome;
-use embergrid_base::types::{CallError, Class, Error, Incarnation, PartitionId};
 use embergrid_catalog::{ConfigurationChange, Step};
+use embergrid_types::{CallError, Class, Error, Incarnation, PartitionId};
+
+use super::*;
 
 /// Removes the leader from `nodes` and returns it.
 async fn leader(nodes: &mut Vec<Node>) -> Node {

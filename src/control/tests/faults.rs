@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use embergrid_types::{Class, Incarnation};
+
 use super::*;
 use crate::opened_on_small_disk;
-use embergrid_base::types::{Class, Incarnation};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_alone_waits_for_space_and_leads_meanwhile() {

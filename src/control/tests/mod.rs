@@ -17,13 +17,15 @@ use std::{
     time::Duration,
 };
 
-use super::{Admission, Control, DEAD_AFTER, FirstAdministrator, Leadership, Options, Started};
-use embergrid_base::types::{Digest, NodeId, Result};
+use embergrid_base::row::schema_file::MapFile;
 use embergrid_catalog::{
-    Catalog, Command, ElementKind, InputSignature, MapFile, ModelKind, ModelVersion, NullPolicy, OutputRole,
+    Catalog, Command, ElementKind, InputSignature, ModelKind, ModelVersion, NullPolicy, OutputRole,
     OutputSignature, Response,
 };
 use embergrid_net::{self as net, Net, telemetry::Metrics};
+use embergrid_types::{Digest, NodeId, Result};
+
+use super::{Admission, Control, DEAD_AFTER, FirstAdministrator, Leadership, Options, Started};
 
 /// A timeout that only a hang reaches.
 const HANGS: Duration = Duration::from_secs(60);

@@ -1,6 +1,10 @@
 use std::{fs, io::Cursor, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use embergrid_api::resource::Outcome;
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::{Command, Response};
+use embergrid_types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
 use openraft::{
     storage::{RaftLogStorage, RaftStateMachine},
     testing::{StoreBuilder, Suite, log_id},
@@ -16,9 +20,6 @@ use super::{
     },
     options,
 };
-use embergrid_api::resource::Outcome;
-use embergrid_base::types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
-use embergrid_catalog::{Command, MapFile, Response};
 
 struct OnDisk;
 

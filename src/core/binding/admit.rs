@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, vectors};
-use crate::catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
-use embergrid_base::types::{Error, Result};
+use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
+use embergrid_types::{Error, Result};
+
+use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, vectors};
 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
 /// it reads.

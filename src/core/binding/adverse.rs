@@ -1,11 +1,9 @@
 //! Infers whether reasons explain high or low scores, from the conditions that select their rows.
 
-use crate::{
-    catalog::{Binding, Map},
-    expr::{Predicate, StepBudget, Trend},
-};
 use embergrid_api::resource::{decision::OTHERWISE, reasons::Adverse};
 use embergrid_base::row::Schema;
+use embergrid_catalog::{Binding, Map};
+use embergrid_definitions::expr::{Predicate, StepBudget, Trend};
 
 /// The usual names of the outcome that is not adverse.
 const APPROVALS: [&str; 10] =

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Compiled, Mode};
-use crate::catalog::{Catalog, Map};
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{Error, Result, cold_sort_by_key},
-};
+use embergrid_api::resource::binding::Mode;
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_catalog::{Catalog, Map};
+use embergrid_types::{Error, Result, cold_sort_by_key};
+
+use super::Compiled;
 
 impl Compiled {
     /// Whether this column is one of its outputs.

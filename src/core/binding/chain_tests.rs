@@ -1,17 +1,16 @@
 //! Vector scores and chained models in the catalog, with commands admitted as the control leader does.
 
-use super::{
-    Features, Matrix, ScoreValue, admit, compile_all,
-    tests::{input, model, output},
-};
-use crate::catalog::{
+use embergrid_api::resource::{Source, rollout::RolloutAction};
+use embergrid_base::row::{Editor, Kind, RowRef};
+use embergrid_catalog::{
     Catalog, ChangeSet, Command, ElementKind, Founding, InputSignature, ModelVersion, Node, NullPolicy,
     OutputRole,
 };
-use embergrid_api::resource::{Source, rollout::RolloutAction};
-use embergrid_base::{
-    row::{Editor, Kind, RowRef},
-    types::{Digest, Key, NodeId, Timestamp},
+use embergrid_types::{Digest, Key, NodeId, Timestamp};
+
+use super::{
+    Features, Matrix, ScoreValue, admit, compile_all,
+    tests::{input, model, output},
 };
 
 const MAP: &str = "[map.tickets]

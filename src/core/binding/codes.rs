@@ -2,10 +2,8 @@
 
 use std::collections::HashMap;
 
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::{Categories, CategoryValues, TruncatedText},
-};
+use embergrid_base::row::{Kind, Scalar};
+use embergrid_types::{Categories, CategoryValues, TruncatedText};
 
 /// Finds the code that a model knows a value by.
 #[derive(Clone, Debug)]

@@ -2,19 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_api::resource::binding::{BindingSpec, Mode, OnDeadline};
+use embergrid_base::row::{Column, Schema, rolling_file::Aggregate};
+use embergrid_catalog::{Binding, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
+use embergrid_definitions::expr::Program;
+use embergrid_types::{Error, KeyKind, Result, nearest};
+
 use super::{
-    Compiled, Former, Mode, ModelKey, OnDeadline, ReasonsPlan,
+    Compiled, Former, ModelKey, ReasonsPlan,
     compiled::{FeaturePlan, InputPlan, Source},
-    outputs, reads,
-    sources::{self, Element},
-};
-use crate::{
-    catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy},
-    expr::Program,
-};
-use embergrid_base::{
-    row::{Column, Schema, rolling_file::Aggregate},
-    types::{Error, KeyKind, Result, nearest},
+    outputs, reads, sources,
+    sources::Element,
 };
 
 /// Compiles a binding for its map and model.

@@ -2,15 +2,13 @@
 
 use std::{ops::Range, sync::Arc};
 
+use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
+use embergrid_base::row::Kind;
+use embergrid_catalog::{ElementKind, LoadKey, ModelVersion, NullPolicy};
+use embergrid_definitions::expr::{Expr, Program};
+use embergrid_types::{BindingId, Digest, MapId, SchemaId};
+
 use super::{codes::Codes, former::Former, reads::ReadSet, reasons::ReasonsPlan};
-use crate::{
-    catalog::{ElementKind, LoadKey, Mode, ModelVersion, Nan, NullPolicy, OnDeadline},
-    expr::{Expr, Program},
-};
-use embergrid_base::{
-    row::Kind,
-    types::{BindingId, Digest, MapId, SchemaId},
-};
 
 /// A compiled binding.
 #[derive(Clone, Debug)]
@@ -139,7 +137,7 @@ pub(super) enum Source {
 }
 
 impl Compiled {
-    /// The [shape](crate::catalog::InputSignature::shape) of a row in each input of the model.
+    /// The [shape](embergrid_catalog::InputSignature::shape) of a row in each input of the model.
     pub fn input_shapes(&self) -> impl Iterator<Item = &[usize]> {
         self.inputs.iter().map(|input| &input.shape[..])
     }

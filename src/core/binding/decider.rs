@@ -2,18 +2,16 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
+use embergrid_api::resource::{
+    binding::Mode,
+    decision::{DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec, revision_of_rule},
+};
+use embergrid_base::row::{CONTEXT, Kind, RowRef, Schema};
+use embergrid_catalog::{Binding, Catalog, Map};
+use embergrid_definitions::expr::{BatchRow, LaneMask, Machine, Periodicity, Predicate, Program, StepBudget};
+use embergrid_types::{BindingId, Error, KeyRef, Result};
+
 use super::{Compiled, compile::check_readable};
-use crate::{
-    catalog::{Binding, Catalog, Map, Mode},
-    expr::{BatchRow, LaneMask, Machine, Periodicity, Predicate, Program, StepBudget},
-};
-use embergrid_api::resource::decision::{
-    DecisionSpec, FALLBACK_SUFFIX, OTHERWISE, RuleSpec, revision_of_rule,
-};
-use embergrid_base::{
-    row::{CONTEXT, Kind, RowRef, Schema},
-    types::{BindingId, Error, KeyRef, Result},
-};
 
 /// The compiled `[decision]` of one revision of a binding. Column indices refer to the map's present schema.
 #[derive(Debug)]

@@ -1,20 +1,22 @@
 //! Drafts of rules: an editor needs the error of each rule, where an apply stops at the first.
 
-use super::{
-    decider::{compile_rule, map_of},
-    preview,
-};
-use crate::catalog::{Binding, BindingSpec, Catalog};
 use embergrid_api::{
     admin::{Done, DraftError, DraftRules, RulesDraft},
     resource::{
         Json, Resource, Spec,
+        binding::BindingSpec,
         decision::{DecisionSpec, MAX_RULES, RuleSpec},
         rollout::CandidateSource,
         toml_file,
     },
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_catalog::{Binding, Catalog};
+use embergrid_types::{Error, Result};
+
+use super::{
+    decider::{compile_rule, map_of},
+    preview,
+};
 
 /// The stable revision of a binding with other rules, and the reasons why a shadow of that would be refused.
 ///

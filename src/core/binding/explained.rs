@@ -1,16 +1,13 @@
 //! The subject of an explanation: one score, and the features by name, value and position.
 
+use embergrid_base::row::{Kind, RowRef, Scalar, Schema};
+use embergrid_catalog::{ModelVersion, Quantity, Rewrite};
+use embergrid_definitions::{expr, expr::StepBudget};
+use embergrid_types::{Error, Key, Result, positive_class, shown_name};
+
 use super::{
     Compiled, Features, OutputPlan,
     compiled::{FeaturePlan, Source},
-};
-use crate::{
-    catalog::{ModelVersion, Quantity, Rewrite},
-    expr::{self, StepBudget},
-};
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema},
-    types::{Error, Key, Result, positive_class, shown_name},
 };
 
 /// The most scores that an error suggests.

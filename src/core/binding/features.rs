@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use embergrid_catalog::ElementKind;
 use serde::{Deserialize, Serialize};
 
 use super::Compiled;
-use crate::catalog::ElementKind;
 
 /// The inputs of a model for a batch of rows. It is reused: clearing it keeps the buffers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

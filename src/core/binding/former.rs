@@ -1,14 +1,11 @@
 //! Former definitions of a binding, whose scores rows may still have (protocol rule 57).
 
+use embergrid_base::row::Schema;
+use embergrid_catalog::FormerBinding;
+use embergrid_definitions::expr::{Expr, Scope};
+use embergrid_types::{BindingId, KeyKind};
+
 use super::{Compiled, reads::ReadSet};
-use crate::{
-    catalog::FormerBinding,
-    expr::{Expr, Scope},
-};
-use embergrid_base::{
-    row::Schema,
-    types::{BindingId, KeyKind},
-};
 
 /// A former definition, with its columns by index.
 #[derive(Clone, Debug, PartialEq, Eq)]

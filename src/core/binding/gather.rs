@@ -3,6 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::resource::binding::Nan;
+use embergrid_base::row::{Kind, MAX_ROW_BYTES, RowRef, Scalar, Slot};
+use embergrid_catalog::{ElementKind, NullPolicy};
+use embergrid_definitions::expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget};
+use embergrid_types::{Error, Key, KeyRef, Result};
 use smallvec::SmallVec;
 
 use super::{
@@ -10,14 +15,6 @@ use super::{
     cast::{Element, is_nan},
     codes::Codes,
     compiled::{FeaturePlan, InputPlan, Source},
-};
-use crate::{
-    catalog::{ElementKind, Nan, NullPolicy},
-    expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget},
-};
-use embergrid_base::{
-    row::{Kind, MAX_ROW_BYTES, RowRef, Scalar, Slot},
-    types::{Error, Key, KeyRef, Result},
 };
 
 /// Fewer rows run one by one: the scalar machine takes less time for each instruction.

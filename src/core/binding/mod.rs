@@ -50,5 +50,3 @@ pub use rollback::{LostRollback, lost_rollbacks, rollbacks_lost_by_deletion};
 pub use scores::{Score, ScoreValue, Scores};
 pub use split::TrafficSplit;
 pub use vectors::{MixedVectors, mixed_vectors};
-
-pub use crate::catalog::{Mode, Nan, OnDeadline};

@@ -5,20 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_catalog::ElementKind;
+use embergrid_definitions::expr::{Periodicity, StepBudget};
+use embergrid_types::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Compiled, Score, ScoreValue,
     cast::{Element, is_nan},
     compiled::Source,
-};
-use crate::{
-    catalog::ElementKind,
-    expr::{Periodicity, StepBudget},
-};
-use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::Key,
 };
 
 /// The rest of a longer category is replaced by a hash.

@@ -1,11 +1,10 @@
 //! Finds the outputs of a binding in one version of its model.
 
+use embergrid_base::row::{Kind, Schema};
+use embergrid_catalog::{Binding, ElementKind, ModelVersion, Quantity};
+use embergrid_types::{Error, Result};
+
 use super::OutputPlan;
-use crate::catalog::{Binding, ElementKind, ModelVersion, Quantity};
-use embergrid_base::{
-    row::{Kind, Schema},
-    types::{Error, Result},
-};
 
 /// Finds the elements of the model's outputs for each score column.
 pub(super) fn plan(binding: &Binding, schema: &Schema, model: &ModelVersion) -> Result<Vec<OutputPlan>> {

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Compiled, compiled::InputPlan};
-use crate::catalog::Binding;
 use embergrid_base::row::Schema;
+use embergrid_catalog::Binding;
+
+use super::{Compiled, compiled::InputPlan};
 
 /// The columns that a binding reads, each with the versions of the model that read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

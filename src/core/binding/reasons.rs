@@ -3,23 +3,23 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::{
+    report::{explanation::RowExplanation, reasons::Reason},
+    resource::{
+        binding::Mode,
+        reasons::{Adverse, ReasonsSpec},
+    },
+};
+use embergrid_base::row::Schema;
+use embergrid_catalog::{Binding, Catalog, Map, ModelVersion};
+use embergrid_definitions::expr::{Predicate, Source};
+use embergrid_types::{Error, Result, cold_sort_by, nearest, shown_name};
+
 use super::{
     Compiled, OutputPlan,
     admit::compile_one,
     adverse::Selection,
     decider::{condition, text_column},
-};
-use crate::{
-    catalog::{Binding, Catalog, Map, Mode, ModelVersion},
-    expr::{Predicate, Source},
-};
-use embergrid_api::{
-    report::{explanation::RowExplanation, reasons::Reason},
-    resource::reasons::{Adverse, ReasonsSpec},
-};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Result, cold_sort_by, nearest, shown_name},
 };
 
 /// The compiled `[reasons]` of one revision of a binding.

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use embergrid_api::resource::{Spec, binding::BindingSpec, rollout::RolloutAction};
+use embergrid_catalog::{Binding, Catalog, Command};
+use embergrid_types::{Error, Result, Timestamp};
+
 use super::{Decider, compile_all, reasons};
-use crate::catalog::{Binding, BindingSpec, Catalog, Command};
-use embergrid_api::resource::{Spec, rollout::RolloutAction};
-use embergrid_base::types::{Error, Result, Timestamp};
 
 /// A rollback that a change makes impossible.
 #[derive(Debug)]

@@ -1,13 +1,14 @@
 //! Rules 80 and 81 in the catalog, with commands admitted as the control leader does.
 
-use super::{admit, rollbacks_lost_by_deletion};
-use crate::catalog::{
+use embergrid_api::resource::{Json, Source, rollout::RolloutAction};
+use embergrid_catalog::{
     Binding, Catalog, ChangeSet, Command, ElementKind, Founding, GuardCounts, GuardVerdict,
     MAX_REVISION_LOG_BYTES, ModelVersion, Node, OutputRole, RECENT_REVISIONS, Response, RestoreStep,
     RolloutChange, RolloutCommand, kind_named,
 };
-use embergrid_api::resource::{Json, Source, rollout::RolloutAction};
-use embergrid_base::types::{Digest, NodeId, Timestamp};
+use embergrid_types::{Digest, NodeId, Timestamp};
+
+use super::{admit, rollbacks_lost_by_deletion};
 
 const MAP: &str = "[map.screening]
 key = { name = 'id', type = 'i64', affinity = 'patient' }

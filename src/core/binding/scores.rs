@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use embergrid_base::row::{Scalar, VectorRef};
+use smallvec::SmallVec;
 
 /// The scores of one row under one binding.
 pub type Scores = SmallVec<[Score; 2]>;

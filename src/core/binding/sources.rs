@@ -2,17 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_base::row::{CREATED, Kind, Schema};
+use embergrid_catalog::ElementKind;
+use embergrid_definitions::expr::{Expr, Scope};
+use embergrid_types::{Categories, Error, ErrorDetail, KeyKind, Result};
+
 use super::{
     codes::Codes,
     compiled::{FeaturePlan, Source},
-};
-use crate::{
-    catalog::ElementKind,
-    expr::{Expr, Scope},
-};
-use embergrid_base::{
-    row::{CREATED, Kind, Schema},
-    types::{Categories, Error, ErrorDetail, KeyKind, Result},
 };
 
 /// Plans a feature whose values come from `source`.

@@ -1,13 +1,10 @@
 //! The traffic split of a canary: a sticky assignment of entities by their hash (protocol rule 80).
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::catalog::{Candidate, Map};
 use embergrid_api::resource::rollout::Percent;
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar},
-    types::{Error, Key, Result},
-};
+use embergrid_base::row::{Kind, RowRef, Scalar};
+use embergrid_catalog::{Candidate, Map};
+use embergrid_types::{Error, Key, Result};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Assigns rows to a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

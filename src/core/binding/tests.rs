@@ -1,14 +1,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_api::resource::binding::{BindingFile, BindingSpec, Nan};
+use embergrid_base::row::{
+    Builder, Column, Kind, RowRef, Scalar, Schema, Writer,
+    schema_file::{MapFile, WhenFull},
+};
+use embergrid_catalog::{
+    Binding, Catalog, Command, ElementKind, Founding, InputSignature, Map, MapKind, ModelKind, ModelVersion,
+    Node, NullPolicy, OutputRole, OutputSignature,
+};
+use embergrid_types::{
+    BindingId, Categories, CategoryValues, Digest, Key, MapId, NodeId, SchemaId, Timestamp,
+};
+
 use super::*;
-use crate::catalog::{
-    Binding, BindingFile, BindingSpec, Catalog, Command, ElementKind, Founding, InputSignature, Map, MapFile,
-    MapKind, ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, WhenFull,
-};
-use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer},
-    types::{BindingId, Categories, CategoryValues, Digest, Key, MapId, NodeId, SchemaId, Timestamp},
-};
 
 fn columns() -> Vec<Column> {
     vec![
@@ -91,7 +96,7 @@ fn file() -> BindingSpec {
     BindingFile::parse("risk.toml", text).unwrap().spec
 }
 
-fn compiled(spec: BindingSpec, inputs: Vec<InputSignature>) -> embergrid_base::types::Result<Compiled> {
+fn compiled(spec: BindingSpec, inputs: Vec<InputSignature>) -> embergrid_types::Result<Compiled> {
     let model = model(inputs);
     let quantities =
         Binding::resolve_outputs(&spec, &model, None).map_err(|error| error.within("binding `risk`"))?;
@@ -109,13 +114,13 @@ fn row(values: &[(&str, Scalar<'_>)]) -> Vec<u8> {
     builder.finish().unwrap()
 }
 
-fn gather_into(binding: &Compiled, bytes: &[u8], out: &mut Features) -> embergrid_base::types::Result<()> {
+fn gather_into(binding: &Compiled, bytes: &[u8], out: &mut Features) -> embergrid_types::Result<()> {
     let map = map();
     let row = RowRef::new(map.schema().unwrap(), bytes).unwrap();
     binding.gather(&row, &Key::from(1), out)
 }
 
-fn gathered(binding: &Compiled, bytes: &[u8]) -> embergrid_base::types::Result<Vec<Matrix>> {
+fn gathered(binding: &Compiled, bytes: &[u8]) -> embergrid_types::Result<Vec<Matrix>> {
     let mut out = Features::new(binding);
     gather_into(binding, bytes, &mut out)?;
     assert_eq!(out.rows, 1);
@@ -142,9 +147,11 @@ fn a_batch_gets_the_features_and_errors_of_its_single_rows() {
             ("country", unless(11, Scalar::Str(&country))),
         ])
     }));
-    let rows = Vec::from_iter(packed.iter().map(|row| {
-        (RowRef::new(map.schema().unwrap(), row).unwrap(), embergrid_base::types::KeyRef::I64(1))
-    }));
+    let rows = Vec::from_iter(
+        packed
+            .iter()
+            .map(|row| (RowRef::new(map.schema().unwrap(), row).unwrap(), embergrid_types::KeyRef::I64(1))),
+    );
     for count in [2, 3, 64, 65, 200] {
         let mut batch = Features::new(&binding);
         let mut singles = Features::new(&binding);
@@ -301,7 +308,7 @@ fn a_vector_column_gives_all_its_elements() {
 fn with_features(
     features: &[(&str, &str)],
     inputs: Vec<InputSignature>,
-) -> embergrid_base::types::Result<Compiled> {
+) -> embergrid_types::Result<Compiled> {
     let features = features.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();
     compiled(BindingSpec { features, ..file() }, inputs)
 }

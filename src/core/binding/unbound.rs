@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
+use embergrid_base::row::{Kind, Schema};
+use embergrid_catalog::{ElementKind, InputSignature, Location, ModelVersion, NullPolicy};
+use embergrid_definitions::expr::Expr;
+use embergrid_types::{BindingId, Error, MapId, Result};
+
 use super::{
-    Compiled, Mode, ModelKey, Nan, OnDeadline, OutputPlan,
+    Compiled, ModelKey, OutputPlan,
     compile::{plan_input, plan_input_with},
     compiled::InputPlan,
     reads::ReadSet,
     sources,
-};
-use crate::{
-    catalog::{ElementKind, InputSignature, Location, ModelVersion, NullPolicy},
-    expr::Expr,
-};
-use embergrid_base::{
-    row::{Kind, Schema},
-    types::{BindingId, Error, MapId, Result},
 };
 
 /// The catalog counts bindings from 1.

@@ -3,13 +3,12 @@
 
 use std::fmt;
 
-use super::{Decider, compile_all};
-use crate::catalog::{Binding, Catalog, Quantity};
 use embergrid_api::resource::rollout::Percent;
-use embergrid_base::{
-    row::Kind,
-    types::{Error, MapId, Result},
-};
+use embergrid_base::row::Kind;
+use embergrid_catalog::{Binding, Catalog, Quantity};
+use embergrid_types::{Error, MapId, Result};
+
+use super::{Decider, compile_all};
 
 /// A vector column that another model version begins to fill.
 #[derive(Debug)]

@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
-use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
-use crate::{
-    binding::preview,
-    catalog::{Binding, Catalog, Map},
-    expr::{Predicate, Source, StepBudget},
-    filter::{RowFilter, read_scanned},
-    partition::MapView,
-    store::Record,
-};
 use embergrid_api::{
     admin,
     report::comparison::{Baseline, Comparison},
     resource::{Json, rollout::CandidateSource},
 };
-use embergrid_base::{
-    row::{Kind, RowRef, Schema},
-    types::{Error, KeyRef, Result, Timestamp, shown_name},
+use embergrid_base::row::{Kind, RowRef, Schema};
+use embergrid_catalog::{Binding, Catalog, Map};
+use embergrid_definitions::expr::{Predicate, Source, StepBudget};
+use embergrid_types::{Error, KeyRef, Result, Timestamp, shown_name};
+
+use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
+use crate::{
+    binding::preview,
+    filter::{RowFilter, read_scanned},
+    partition::MapView,
+    store::Record,
 };
 
 const DEFAULT_THRESHOLD: f64 = 0.5;

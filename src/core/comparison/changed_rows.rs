@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::report::comparison::ChangedRow;
+use embergrid_types::Key;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use embergrid_api::report::comparison::ChangedRow;
-use embergrid_base::types::Key;
 
 /// The size of the sample.
 const MAX_ROWS: usize = 100;
@@ -15,7 +14,7 @@ const MAX_ROWS: usize = 100;
 /// The changed rows whose keys have the lowest hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChangedRows {
-    /// The [erasures](crate::catalog::Map::erasures) of the map when they were compared. A later one may have
+    /// The [erasures](embergrid_catalog::Map::erasures) of the map when they were compared. A later one may have
     /// erased their keys.
     erasures: u32,
     by_hash: BTreeMap<u64, ChangedRow>,

@@ -1,12 +1,10 @@
 //! Finds the rows that are no evidence for a comparison, because they lack a value that a side depends on.
 
-use embergrid_base::{
-    row::RowRef,
-    types::{KeyRef, Result},
-};
+use embergrid_base::row::RowRef;
+use embergrid_definitions::expr::{Source, StepBudget};
+use embergrid_types::{KeyRef, Result};
 
 use super::{Case, Contender, Evaluated, Pairing};
-use crate::expr::{Source, StepBudget};
 
 impl Pairing {
     /// A column that a row lacks, and without which the results of the two sides cannot be compared.

@@ -1,8 +1,9 @@
 //! Metrics of a binary classifier, as scikit-learn defines them, with jackknife intervals for their
 //! differences.
 
-use super::{Point, SIDES, mean, sample::GROUPS};
 use embergrid_api::report::comparison::{CalibrationBin, QualityMetric};
+
+use super::{Point, SIDES, mean, sample::GROUPS};
 
 const NAMES: [&str; 5] = ["roc_auc", "average_precision", "precision", "recall", "brier"];
 /// The 97.5 % quantile of Student's t distribution with `GROUPS - 1` degrees of freedom.

@@ -2,16 +2,14 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use embergrid_base::row::{Kind, RowRef, Scalar, Schema, with_scores};
+use embergrid_types::{Error, KeyRef, Result};
 use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Decider, Score},
     partition::{Cause, Decided, MapView},
     store::{Parts, Record},
-};
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema, with_scores},
-    types::{Error, KeyRef, Result},
 };
 
 /// The most score columns whose distributions are kept. A classifier may have thousands.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::report::comparison::{OutcomeQuality, Quality, QualityMetric};
+use embergrid_base::row::{Column, Kind};
+
 use super::{
     SIDES, Sample, Summary, mean,
     metrics::{are_probabilities, calibration, metrics},
     summary::{DecisionCounts, LabelCounts},
 };
-use embergrid_api::report::comparison::{OutcomeQuality, Quality, QualityMetric};
-use embergrid_base::row::{Column, Kind};
 
 /// The quality of the decisions in `summary`, and of the column `score`, whose values are in the sample.
 pub(super) fn quality(

@@ -1,5 +1,7 @@
 //! Turns a summary into the report of a comparison.
 
+use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
+
 use super::{
     Contender, Pairing, Summary,
     histogram::Histogram,
@@ -7,7 +9,6 @@ use super::{
     pairing::MILLIONTHS,
     summary::{DecisionCounts, Exclusion, SideCounts},
 };
-use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
 
 const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 

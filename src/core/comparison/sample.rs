@@ -1,10 +1,9 @@
 //! Adaptive hash sampling (Wegman; Gibbons 2001) of labelled scores: the sample does not depend on the order
 //! of arrival.
 
+use embergrid_types::placement_hash;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use embergrid_base::types::placement_hash;
 
 /// The most rows that the quality of a score is computed from.
 pub const MAX_SAMPLE_ROWS: usize = 5_000_000;

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
+use embergrid_api::report::comparison::CanaryTraffic;
+use embergrid_catalog::GuardCounts;
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Case, Evaluated, Pairing, changed_rows::ChangedRows, histogram::Histogram};
-use crate::{catalog::GuardCounts, partition::ServedBy};
-use embergrid_api::report::comparison::CanaryTraffic;
-use embergrid_base::types::{Error, Result};
+use crate::partition::ServedBy;
 
 /// The results of both sides on some rows. Columns go by name, because their indices change with the schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,8 @@
 //! A backtest leaves out the rows that it cannot judge.
 
 use embergrid_api::{admin, report::comparison::Comparison};
-use embergrid_base::{
-    row::Scalar,
-    types::{Result, Timestamp},
-};
+use embergrid_base::row::Scalar;
+use embergrid_types::{Result, Timestamp};
 
 use super::{Backtest, Sample, Summary};
 use crate::partition::tests::context::{
@@ -75,7 +73,7 @@ fn a_computed_column_that_fails_is_evidence_and_an_erased_row_is_not() {
     map.pay("a1", &[("amount", Scalar::I64(0))]);
     map.apply(binding("fraud", "", &["share > 1"]));
     assert_eq!(map.backtest(&["a1"]).unwrap().changed, 1);
-    map.run_job("SET amount = NULL", crate::catalog::UpdateMode::Plain);
+    map.run_job("SET amount = NULL", embergrid_catalog::UpdateMode::Plain);
     assert!(map.backtest(&["a1"]).unwrap_err().to_string().contains("their inputs have changed"));
 }
 

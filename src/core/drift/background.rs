@@ -1,13 +1,11 @@
 //! Background data: what an explanation compares a row with.
 
+use embergrid_base::row::RowRef;
+use embergrid_types::{Key, Result};
 use serde::{Deserialize, Serialize};
 
 use super::Reservoir;
 use crate::binding::{Compiled, Features, Matrix};
-use embergrid_base::{
-    row::RowRef,
-    types::{Key, Result},
-};
 
 /// The most rows that are kept.
 const ROWS: usize = 64;

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::report::drift::{ChangedRange, DriftBin, VariableDrift, VariableKind};
+use embergrid_base::row::Schema;
+use embergrid_definitions::expr::Periodicity;
+
 use super::{
     DriftSummary, DriftTraffic, MIN_ROWS, Reference,
     bins::{Bins, Run},
@@ -11,12 +15,7 @@ use super::{
     statistics::psi,
     summary::nulls,
 };
-use crate::{
-    binding::{Compiled, Observation},
-    expr::Periodicity,
-};
-use embergrid_api::report::drift::{ChangedRange, DriftBin, VariableDrift, VariableKind};
-use embergrid_base::row::Schema;
+use crate::binding::{Compiled, Observation};
 
 /// The least effective size of a raked reference for a PSI. Sampling noise then adds about 9 / 200 to it.
 const MIN_RAKED_ROWS: f64 = 200.0;
@@ -196,8 +195,9 @@ fn occupied_bins(bins: &Bins, expected: &[f64], counts: &[f64]) -> Vec<DriftBin>
 
 #[cfg(test)]
 mod tests {
-    use super::{Observation::*, VariableKind::*, *};
     use embergrid_api::report::drift::MAJOR_FOLD_CHANGE;
+
+    use super::{Observation::*, VariableKind::*, *};
 
     /// Maps a uniform number from 0 to 1 to a value.
     type Distribution = fn(f32) -> Observation;

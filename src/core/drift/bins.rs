@@ -2,6 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
+use embergrid_api::report::drift::VariableKind;
+use embergrid_types::{cold_sort_by, cold_sort_by_key};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,8 +13,6 @@ use super::{
     statistics::kolmogorov_smirnov,
 };
 use crate::binding::Observation;
-use embergrid_api::report::drift::VariableKind;
-use embergrid_base::types::{cold_sort_by, cold_sort_by_key};
 
 /// The index of the bin for null.
 pub(super) const NULL: usize = 0;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use embergrid_base::types::cold_sort_by_key;
+use embergrid_types::cold_sort_by_key;
 
 /// The fewest rows of a value that has a bin of its own.
 pub(super) const MIN_REPEATS: usize = 5;

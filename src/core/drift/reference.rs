@@ -3,14 +3,12 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::Kind;
+use embergrid_catalog::ModelVersion;
 use serde::{Deserialize, Serialize};
 
 use super::{Background, bins::Bins};
-use crate::{
-    binding::{Compiled, Observation, OutputPlan},
-    catalog::ModelVersion,
-};
-use embergrid_base::row::Kind;
+use crate::binding::{Compiled, Observation, OutputPlan};
 
 /// The fewest rows on each side of a comparison. With fewer, sampling noise passes for drift.
 pub const MIN_ROWS: usize = 1_000;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use embergrid_base::types::PartitionId;
+use embergrid_types::PartitionId;
 
 /// The maximum number of credits on loan at once, which stand for 512 KiB. A single row may exceed it.
 const MAX_LENT: u32 = 2_048;

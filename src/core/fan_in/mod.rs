@@ -35,6 +35,8 @@ use std::{
     time::Duration,
 };
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Backoff, Class, Error, NodeId, PartitionId, Position, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -45,10 +47,6 @@ use self::{
 use crate::{
     feed::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message, PartitionSet, Start},
     worker::Primaries,
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Backoff, Class, Error, NodeId, PartitionId, Position, Result, Timestamp},
 };
 
 /// The pauses before parts are opened again.

@@ -1,8 +1,9 @@
 //! The progress and the source of a subscription in one partition.
 
+use embergrid_types::{NodeId, Position};
+
 use super::Request;
 use crate::feed::Start;
-use embergrid_base::types::{NodeId, Position};
 
 /// One partition of a subscription.
 #[derive(Debug)]

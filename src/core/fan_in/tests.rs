@@ -1,8 +1,9 @@
 //! The rules of [`FanIn`], on a subscription with two partitions.
 
+use embergrid_types::{Epoch, Generation, Key, RowVersion, Seq};
+
 use super::*;
 use crate::store::Record;
-use embergrid_base::types::{Epoch, Generation, Key, RowVersion, Seq};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -5,8 +5,9 @@
 
 use std::{collections::BTreeMap, mem};
 
+use embergrid_types::PartitionId;
+
 use crate::feed::PartitionSet;
-use embergrid_base::types::PartitionId;
 
 /// A part is opened again each time that it has been silent at so many checks. One or two may be due to a
 /// late heartbeat.

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Position, Seq};
+use embergrid_types::{Position, Seq};
 
 use super::SubscriberId;
 use crate::partition::{Entry, Log, LogRange};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Error, PartitionId, Position, RemovalCause, RowVersion};
 use serde::{Deserialize, Serialize};
 
 use super::PartitionSet;
 use crate::store::Record;
-use embergrid_base::types::{Error, PartitionId, Position, RemovalCause, RowVersion};
 
 /// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

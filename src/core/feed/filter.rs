@@ -1,15 +1,14 @@
 //! A feed's use of its row filter: it follows the catalog, and turns changes of rows into events.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Error, Position, Result, RowVersion};
+
 use super::{Event, EventKind, Source, is_readable};
 use crate::{
-    expr::StepBudget,
     filter::RowFilter,
     partition::{Change, Cutover, View},
     store::Record,
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Position, Result, RowVersion},
 };
 
 impl RowFilter {

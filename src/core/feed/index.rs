@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::Seq;
 use smallvec::SmallVec;
 
 use super::{Source, SubscriberId};
@@ -25,7 +26,6 @@ use crate::{
     filter::{RowFilter, Subjects},
     partition::{Change, Entry, IntMap, Log},
 };
-use embergrid_base::types::Seq;
 
 /// The steps to unpack an entry.
 const UNPACK_STEPS: u64 = 100;

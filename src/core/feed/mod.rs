@@ -40,24 +40,22 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Error, Position, Timestamp};
 pub use event::{Delivery, Event, EventKind, EventKinds, Heartbeat, Message};
 pub use partition_set::PartitionSet;
+use serde::{Deserialize, Serialize};
 pub use token::{MAX_TOKEN_BYTES, Token, TokenKey};
-
-use crate::{
-    expr::StepBudget,
-    filter::RowFilter,
-    partition::{Entry, Gone, Log, LogRange, View},
-    store::Reader,
-};
-use embergrid_base::types::{Error, Position, Timestamp};
 
 use self::{
     backlog::{Backlog, DiskReads},
     index::{Index, Unpacked},
     subscriber::{State, Subscriber},
+};
+use crate::{
+    filter::RowFilter,
+    partition::{Entry, Gone, Log, LogRange, View},
+    store::Reader,
 };
 
 /// The steps to serve a subscriber once, beside those of its rows.

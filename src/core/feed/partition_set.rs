@@ -1,8 +1,7 @@
 //! A set of partitions as a bitmap.
 
+use embergrid_types::PartitionId;
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::PartitionId;
 
 /// A set of partitions. Operations on whole sets handle 64 partitions at a time, which keeps heartbeats
 /// cheap.

@@ -2,14 +2,13 @@
 
 use std::mem;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Error, Position, Result};
 use smallvec::SmallVec;
 
 use super::{Event, EventKinds, Source, event::cost, index::Entries, subscriber::Rows};
-use crate::{expr::StepBudget, filter::RowFilter, partition::Change};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Position, Result},
-};
+use crate::{filter::RowFilter, partition::Change};
 
 /// A message that has this many events takes no further entry or row; the events of one entry stay together.
 const EVENTS_A_MESSAGE: usize = 256;

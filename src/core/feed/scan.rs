@@ -1,15 +1,13 @@
 //! A snapshot on its way to one subscriber.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, MapId, Position};
 use smallvec::SmallVec;
 
 use super::{Source, subscriber::Rows};
 use crate::{
     partition::Change,
     store::{Cursor, Reader},
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, MapId, Position},
 };
 
 /// The steps to scan a shard, and for each of its rows.

@@ -2,6 +2,9 @@
 
 use std::{mem, vec};
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, Position};
+
 use super::{
     EventKind, EventKinds, Message, Source, Start,
     backlog::Backlog,
@@ -12,10 +15,6 @@ use super::{
 use crate::{
     filter::RowFilter,
     store::{NotServing, Record},
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Position},
 };
 
 /// A subscriber is asked to return its credits once it has used one in so many of them. Returning them for

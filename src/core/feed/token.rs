@@ -10,8 +10,7 @@
 //! All of it in URL-safe base64 without padding. Integers are little-endian; varints are LEB128.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-
-use embergrid_base::types::{Epoch, Error, Generation, MapId, Position, Result, ResumeToken, Seq};
+use embergrid_types::{Epoch, Error, Generation, MapId, Position, Result, ResumeToken, Seq};
 
 const VERSION: u8 = 1;
 const SIGNATURE_BYTES: usize = 16;

@@ -4,17 +4,13 @@
 //! together, so that a feed finds the subscribers of a row by one lookup, and need not evaluate the condition
 //! of each.
 
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_definitions::expr::{Predicate, Value};
+use embergrid_types::{KeyRef, MapId, SchemaId};
 use smallvec::{SmallVec, smallvec};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{
-    expr::{Predicate, Value},
-    store::Record,
-};
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{KeyRef, MapId, SchemaId},
-};
+use crate::store::Record;
 
 /// The most combinations of values that a condition is indexed under. Each takes memory in every partition.
 const MAX_HASHES: usize = 8;

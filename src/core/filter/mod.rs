@@ -4,17 +4,13 @@ mod equalities;
 
 use std::sync::Arc;
 
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_catalog::Map;
+use embergrid_definitions::expr::{Predicate, Source, StepBudget};
+use embergrid_types::{Error, KeyRef, MapId, Result, Timestamp};
 pub(crate) use equalities::{Equalities, Subjects};
 
-use crate::{
-    catalog::Map,
-    expr::{Predicate, Source, StepBudget},
-    store::Record,
-};
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{Error, KeyRef, MapId, Result, Timestamp},
-};
+use crate::store::Record;
 
 /// The steps to read a row, beside those of the condition.
 const READ_STEPS: u64 = 100;

@@ -1,15 +1,16 @@
 //! Dead letters: the records that a connector has given up, as rows of a map.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use super::Postmark;
-use crate::{catalog::SealKey, store::Record};
 use embergrid_base::{
     row::{Builder, MAX_ROW_BYTES, RowRef, Scalar, Schema},
     topology::partition_of,
-    types::{Error, Key, KeyRef, Offset, PartitionId, Result, SplitId, codec},
 };
+use embergrid_catalog::SealKey;
+use embergrid_types::{Error, Key, KeyRef, Offset, PartitionId, Result, SplitId, codec};
+use serde::{Deserialize, Serialize};
+
+use super::Postmark;
+use crate::store::Record;
 
 /// The most bytes of a letter's error, and of the name of its split.
 const TEXT_BYTES: usize = 4 << 10;

@@ -3,7 +3,7 @@
 //! One principle gives exactly-once delivery without checkpoint barriers or a coordinator: a position is
 //! stored in the same atomic step as the data that it covers. For a source that is a
 //! [watermark](crate::partition::Watermark) in the log entry of each row; for a sink, a
-//! [checkpoint](crate::catalog::Checkpoint) in the transaction or the file of its target.
+//! [checkpoint](embergrid_catalog::Checkpoint) in the transaction or the file of its target.
 
 mod dead_letter;
 mod merge;

@@ -5,13 +5,13 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{Patch, RowRef},
-    types::{Error, Timestamp},
+    row::{Patch, RowRef, schema_file::WhenFull},
 };
+use embergrid_catalog::{Catalog, JobStage, Map};
+use embergrid_types::{Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalog::{Catalog, JobStage, Map, WhenFull},
     partition::{MapView, RecordOp},
     store::Record,
 };

@@ -1,8 +1,8 @@
 //! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76
 //! and 77).
 
-use crate::catalog::{Checkpoint, Sink, SinkStart};
 use embergrid_api::resource::sink::OnOverrun;
+use embergrid_catalog::{Checkpoint, Sink, SinkStart};
 
 /// The time after which a sink without rows stores its token, in microseconds.
 const IDLE_US: u64 = 10_000_000;
@@ -260,10 +260,11 @@ fn sequence(checkpoint: Option<&Checkpoint>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::catalog::{Connector, RunState};
     use embergrid_api::resource::sink::SinkSpec;
-    use embergrid_base::types::{ConnectorId, MapId};
+    use embergrid_catalog::{Connector, RunState};
+    use embergrid_types::{ConnectorId, MapId};
+
+    use super::*;
 
     const TABLE: CommitPolicy = CommitPolicy { max_bytes: 100, max_age_us: 50, commits_empty: true };
     const FILES: CommitPolicy = CommitPolicy { commits_empty: false, ..TABLE };

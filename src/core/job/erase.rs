@@ -4,18 +4,14 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{Erasure, JobPart};
+use embergrid_definitions::{erasure::Eraser, expr::StepBudget, rolling::WindowState};
+use embergrid_types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Timestamp};
 
 use super::{Pass, pace::next_batch, pass::Target};
 use crate::{
-    catalog::{Erasure, JobPart},
-    erasure::Eraser,
-    expr::StepBudget,
     partition::{Amendment, Barrier, EraseStep, JobWork, LatestPlan, MapView, Mark, Rebase},
-    rolling::WindowState,
     store::Record,
 };
 

@@ -2,13 +2,13 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use embergrid_base::types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
+use embergrid_catalog::JobPart;
+use embergrid_types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{EventPage, EventQuery};
 use crate::{
     binding::{Compiled, Scores},
-    catalog::JobPart,
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };

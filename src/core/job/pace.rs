@@ -2,9 +2,8 @@
 
 use std::{future::poll_fn, mem, task::Poll};
 
-use embergrid_base::types::Result;
-
-use crate::expr::{StepBudget, TURN_STEPS};
+use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
+use embergrid_types::Result;
 
 /// The work of one row or event beside its expressions, in the unit of a [`StepBudget`].
 const ITEM_STEPS: u64 = 1_000;

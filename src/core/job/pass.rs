@@ -2,15 +2,15 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
-use embergrid_base::types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
+use embergrid_catalog::{Job, JobPart, JobStage};
+use embergrid_definitions::rolling::Horizons;
+use embergrid_types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
 
 use super::{
     Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update, verify,
 };
 use crate::{
-    catalog::{Job, JobPart, JobStage},
     partition::{Amendment, Barrier, JobWork, MapView, Mark, Rebase, View, WorkReply},
-    rolling::Horizons,
     store::{Reader, Record, TableReader},
 };
 

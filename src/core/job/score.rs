@@ -6,8 +6,10 @@ use std::{future::ready, sync::Arc};
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar},
-    types::{Error, JobId, Result, Timestamp},
 };
+use embergrid_catalog::{JobPart, JobTask};
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Error, JobId, Result, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
@@ -16,8 +18,6 @@ use super::{
 };
 use crate::{
     binding::Compiled,
-    catalog::{JobPart, JobTask},
-    expr::StepBudget,
     filter::{RowFilter, read_scanned},
     partition::{Amendment, Barrier, JobWork, MapView, Rebase, WorkReply, is_blank, is_settled},
     store::{Lineage, Parts, Record},

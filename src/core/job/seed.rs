@@ -4,14 +4,16 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, with_scores},
-    types::{Key, Result, Timestamp},
 };
+use embergrid_catalog::{JobPart, RebuildScope};
+use embergrid_definitions::{
+    enrich::{Enricher, Incident, Progress},
+    expr::StepBudget,
+};
+use embergrid_types::{Key, Result, Timestamp};
 
 use super::{pace::next_batch, pass::Target, rebuild::replace_states, replay::events::section_events};
 use crate::{
-    catalog::{JobPart, RebuildScope},
-    enrich::{Enricher, Incident, Progress},
-    expr::StepBudget,
     partition::{Amendment, Barrier, JobWork, MapView, Rebase, Rebuild, ReplayMode, with_features},
     store::Record,
 };

@@ -7,7 +7,9 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_base::types::{
+use embergrid_catalog::{Command, JobPart, JobStage, JobTask, NewJob, RowUpdate};
+use embergrid_definitions::rolling::Horizons;
+use embergrid_types::{
     Backoff, CatalogVersion, Error, ErrorDetail, MapId, NodeId, Now, PartitionId, Result, Timestamp,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -15,12 +17,10 @@ use parking_lot::{Mutex, MutexGuard};
 use super::*;
 use crate::{
     binding::{Compiled, Score, ScoreValue, Scores},
-    catalog::{Command, JobPart, JobStage, JobTask, NewJob, RowUpdate},
     partition::{
         Barrier, Input, JobWork, MapView, Mark, View, WorkReply,
         tests::bench::{Bench, card},
     },
-    rolling::Horizons,
     store::{Reader, Record},
 };
 
@@ -66,7 +66,7 @@ impl Recorder {
             map,
             JobTask::Update {
                 update: RowUpdate::Set("SET amount = 1".into()),
-                mode: crate::catalog::UpdateMode::Plain,
+                mode: embergrid_catalog::UpdateMode::Plain,
             },
         )
     }

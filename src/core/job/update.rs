@@ -1,14 +1,14 @@
 //! The stage of an update job: finds the keys after its position, which the primary then writes (protocol
 //! rule 83).
 
-use embergrid_base::types::{Key, Result};
+use embergrid_catalog::JobPart;
+use embergrid_types::{Key, Result};
 
 use super::{
     pace::next_batch,
     pass::{Target, condition_failed},
 };
 use crate::{
-    catalog::JobPart,
     partition::{Barrier, JobPosition, JobWork},
     query::ScanCursor,
 };

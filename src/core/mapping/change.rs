@@ -6,15 +6,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::{Error, KeyKind, Result};
+
 use super::{Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, origin::Record};
-use crate::{
-    catalog::DeleteEffect,
-    partition::{ReplacementKind, SnapshotKind},
-};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, KeyKind, Result},
-};
+use crate::partition::{ReplacementKind, SnapshotKind};
 
 const TOMBSTONE_HINT: &str =
     "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";

@@ -1,9 +1,7 @@
 //! The write that a record has become, and the limit on the size of a record.
 
-use embergrid_base::{
-    row::SortKey,
-    types::{Error, Key, Offset, Result, SplitId, Timestamp},
-};
+use embergrid_base::row::SortKey;
+use embergrid_types::{Error, Key, Offset, Result, SplitId, Timestamp};
 
 use crate::partition::{MapView, RecordOp, SnapshotKind, SourceRecord};
 

@@ -1,12 +1,13 @@
 //! The effect of a record that `where` drops on the earlier version of its row: a state map removes that row,
 //! and an event takes the record's labels.
 
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::Result;
+
 use super::{
     Decoded, Field, Fields, Input, Mapping, Metadata, Stream,
     origin::{Record, Role},
 };
-use crate::catalog::DeleteEffect;
-use embergrid_base::types::Result;
 
 impl Mapping {
     /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the

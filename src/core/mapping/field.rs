@@ -2,13 +2,11 @@
 
 use std::{borrow::Cow, fmt::Display};
 
+use embergrid_base::row::{Builder, Kind, Scalar, scalar_to_json, set_json, text::set_text};
+use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
 use serde_json::Value;
 
 use super::Input;
-use embergrid_base::{
-    row::{Builder, Kind, Scalar, scalar_to_json, set_json, text::set_text},
-    types::{Error, Key, KeyKind, KeyRef, Result},
-};
 
 /// The value of one field.
 #[derive(Clone, Debug, PartialEq)]

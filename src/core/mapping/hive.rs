@@ -2,11 +2,10 @@
 
 use std::borrow::Cow;
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Timestamp, from_hex};
+
 use super::Field;
-use embergrid_base::{
-    row::Scalar,
-    types::{Timestamp, from_hex},
-};
 
 /// The values that Hive, Spark and DuckDB write for null.
 const NULLS: [&str; 2] = ["__HIVE_DEFAULT_PARTITION__", "NULL"];

@@ -2,13 +2,11 @@
 
 use std::fmt::Display;
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Result, Timestamp};
 use serde_json::Value;
 
 use super::{Field, Fields, Input, Part, json_object};
-use embergrid_base::{
-    row::Scalar,
-    types::{Result, Timestamp},
-};
 
 /// The parts of a record beside its value.
 #[derive(Clone, Copy)]

@@ -32,6 +32,11 @@ mod write;
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Kind, Patcher, Scalar, Schema};
+use embergrid_catalog::DeleteEffect;
+use embergrid_definitions::expr::{Part, Step};
+use embergrid_types::{Error, KeyKind, Result, shown_name};
+
 use self::origin::{Formula, Operand, Origin};
 pub use self::{
     change::{Change, Old, Writes},
@@ -40,14 +45,6 @@ pub use self::{
     metadata::Metadata,
     path::{Input, Name, in_text, json_object},
     watch::FieldWatch,
-};
-use crate::{
-    catalog::DeleteEffect,
-    expr::{Part, Step},
-};
-use embergrid_base::{
-    row::{Kind, Patcher, Scalar, Schema},
-    types::{Error, KeyKind, Result, shown_name},
 };
 
 /// The filter of a source, and the origins of the key and of each column of its map.

@@ -2,14 +2,13 @@
 
 use std::{slice, sync::Arc};
 
+use embergrid_base::row::Scalar;
+use embergrid_definitions::expr::{Argument, RecordExpr, StepBudget, Value};
+use embergrid_types::{Error, Result, shown_name};
+
 use super::{
     Field, Fields, Input, Mapping, Metadata, Part, hive,
     watch::{Gaps, Presence},
-};
-use crate::expr::{Argument, RecordExpr, StepBudget, Value};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result, shown_name},
 };
 
 /// The origin of the key or of a column.

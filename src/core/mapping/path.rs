@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result};
 use serde::{
     Deserialize,
     de::{Deserializer, MapAccess, SeqAccess, Visitor},
@@ -9,10 +11,6 @@ use serde::{
 use serde_json::{Value, value::RawValue};
 
 use super::{Field, Step, field::whole};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
 
 /// A field that a [`Mapping`](super::Mapping) reads.
 #[derive(Debug)]

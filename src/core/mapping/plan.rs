@@ -2,22 +2,18 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
+use embergrid_base::row::{Column, Kind, Patcher};
+use embergrid_catalog::{DeleteEffect, Map};
+use embergrid_definitions::expr::{FieldPath, RecordExpr};
+use embergrid_types::{Error, KeyKind, Result, nearest, shown_name};
+
 use super::{
     FieldWatch, Input, Mapping, Part, Stream, Target,
     origin::{Formula, Operand, Origin, Place},
     watch::Watched,
 };
-
-use crate::{
-    catalog::{DeleteEffect, Map},
-    expr::{FieldPath, RecordExpr},
-    partition::MapView,
-};
-use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
-use embergrid_base::{
-    row::{Column, Kind, Patcher},
-    types::{Error, KeyKind, Result, nearest, shown_name},
-};
+use crate::partition::MapView;
 
 /// The name in `columns` of a key that has no name in its map.
 const UNNAMED_KEY: &str = "key";

@@ -2,12 +2,11 @@
 
 use std::sync::LazyLock;
 
+use embergrid_base::row::{Column, Kind, Scalar};
+use embergrid_definitions::expr::{Argument, RecordExpr, StepBudget, epoch_function};
+use embergrid_types::{Error, TimeUnit, WrongUnit};
+
 use super::Field;
-use crate::expr::{Argument, RecordExpr, StepBudget, epoch_function};
-use embergrid_base::{
-    row::{Column, Kind, Scalar},
-    types::{Error, TimeUnit, WrongUnit},
-};
 
 /// Smaller numbers are days (up to the year 2243), and not seconds of the first two days of 1970.
 const MAX_DAYS: f64 = 100_000.0;

@@ -1,8 +1,10 @@
 //! The writes that follow an update at the origin (protocol rule 97).
 
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::Result;
+
 use super::{Decoded, Fields, Mapping, Metadata, Old, Part, Writes, change::KeyFields, origin::Record};
-use crate::{catalog::DeleteEffect, partition::ReplacementKind};
-use embergrid_base::types::Result;
+use crate::partition::ReplacementKind;
 
 impl Mapping {
     pub(super) fn update(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {

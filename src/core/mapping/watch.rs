@@ -11,10 +11,10 @@ use std::{
     },
 };
 
+use embergrid_api::resource::warning::{Warning, WarningKind};
 use parking_lot::Mutex;
 
 use super::Field;
-use embergrid_api::resource::warning::{Warning, WarningKind};
 
 /// The statistics that all decoders of one task, or of one dry run, share.
 #[derive(Debug, Default)]

@@ -2,6 +2,12 @@
 
 use std::ops::Range;
 
+use embergrid_base::row::{
+    Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity, require_inputs,
+    text::set_elements, with_affinity,
+};
+use embergrid_types::{Error, Key, KeyKind, Result, shown_name};
+
 use super::{
     Decoded, Field, Fields, Mapping, Metadata, Stream, Target, hive,
     origin::{Basis, Operand, Origin, Record, Role},
@@ -9,13 +15,6 @@ use super::{
     watch::{Presence, naming_hint},
 };
 use crate::partition::{RecordOp, Replacement, ReplacementKind};
-use embergrid_base::{
-    row::{
-        Builder, Kind, MAX_ROW_BYTES, Patcher, RowRef, Scalar, Schema, SortKey, require_affinity,
-        require_inputs, text::set_elements, with_affinity,
-    },
-    types::{Error, Key, KeyKind, Result, shown_name},
-};
 
 impl Mapping {
     /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has

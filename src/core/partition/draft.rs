@@ -3,10 +3,8 @@
 use std::{mem, ops::Deref};
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::{Editor, MAX_COLUMNS, MAX_ROW_BYTES, Scalar, Schema},
-    types::Result,
-};
+use embergrid_base::row::{Editor, MAX_COLUMNS, MAX_ROW_BYTES, Scalar, Schema};
+use embergrid_types::Result;
 
 /// A packed row, copied on write: the first edit copies the bytes of the request, and later ones change that
 /// copy in place.
@@ -104,10 +102,8 @@ impl Deref for Draft {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::{
-        row::{Column, Kind, RowRef},
-        types::SchemaId,
-    };
+    use embergrid_base::row::{Column, Kind, RowRef};
+    use embergrid_types::SchemaId;
 
     use super::*;
 

@@ -3,22 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_catalog::{Map, Replica};
+use embergrid_definitions::{enrich::Incident, rolling::Untimely};
+use embergrid_types::{
+    Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, RowVersion, Seq,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     BatchReply, Decided, Entry, Exchange, FillKind, Frame, LogRange, MapView, Mark, NewLabel, Origin,
     ProcessorTask, Proposal, Request, Served,
 };
-use crate::{
-    binding::Compiled,
-    catalog::{Map, Replica},
-    enrich::Incident,
-    rolling::Untimely,
-    store::Record,
-};
-use embergrid_base::types::{
-    Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, RowVersion, Seq,
-};
+use crate::{binding::Compiled, store::Record};
 
 /// An action that the caller carries out for the core.
 #[derive(Debug)]
@@ -190,7 +186,7 @@ pub enum WorkReply {
     Reached(Mark),
     /// To the barrier that asks for them: the latest event times among the rows that have expired in the
     /// partition.
-    Horizons(crate::rolling::Horizons),
+    Horizons(embergrid_definitions::rolling::Horizons),
     /// To amendments. All are stored, except for those that it counts.
     Amended {
         /// A write holds the key: the job may try again.

@@ -6,21 +6,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::Patch,
-    types::{
-        Epoch, Error, Fingerprint, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId,
-        RowVersion, SessionId, Timestamp, Turn,
-    },
+use embergrid_base::row::{Patch, schema_file::WhenFull};
+use embergrid_catalog::{Configuration, Invocation};
+use embergrid_definitions::expr::Update;
+use embergrid_types::{
+    Epoch, Error, Fingerprint, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId, RowVersion,
+    SessionId, Timestamp, Turn,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Exchange, Frame, JobBatch, ProcessorOutput, Receipt, SourceBatch, Ticket, View};
-use crate::{
-    binding::Scores,
-    catalog::{Configuration, Invocation, WhenFull},
-    expr::Update,
-};
+use crate::binding::Scores;
 
 /// An event that a core handles.
 #[derive(Debug)]
@@ -60,7 +56,7 @@ pub enum Input {
     /// Zero ends the lease at once. Hand this in after the configuration that the leader knew when it granted
     /// the lease: a replica that does not know yet that it was replaced must not serve by it.
     Lease {
-        /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_base::types::Now::mono_us).
+        /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_types::Now::mono_us).
         until_us: u64,
     },
     /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on
@@ -121,7 +117,7 @@ pub struct Request {
     pub key: Key,
     /// The change.
     pub op: Op,
-    /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
+    /// When the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
     pub deadline_us: Option<u64>,
     /// The order relative to other writes of its client.
     pub precedence: Precedence,

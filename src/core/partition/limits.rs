@@ -1,6 +1,6 @@
 //! Limits of one partition.
 
-use embergrid_base::types::KeyUser;
+use embergrid_types::KeyUser;
 
 /// Limits of the memory that one partition takes beside its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,13 +42,14 @@ mod upkeep;
 mod view;
 mod write;
 
-pub use crate::rolling::RowId;
 pub use delivery::{
     exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
     outbox::Backlog,
 };
 pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, WorkReply};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
+pub(crate) use int_map::IntMap;
+pub(crate) use jobs::journal::journalled;
 pub use jobs::{
     amendment::{Amendment, Rebase},
     barrier::{Barrier, Mark},
@@ -79,7 +80,16 @@ pub use replica::{
     sessions::SessionCopy,
     window_states::{Definition, Definitions, WindowChange},
 };
+pub(crate) use replica::{
+    packed::Packer,
+    window_states::{created, entity_of},
+};
+pub(crate) use replication::Attachment;
 pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
+pub(crate) use scores::{
+    backfilled::{ReplayMode, with_features},
+    kept::{is_blank, is_settled},
+};
 pub use scores::{
     canary::{CandidateView, Served, ServedBy},
     decisions::Decided,
@@ -87,20 +97,8 @@ pub use scores::{
 };
 pub use upkeep::eviction::{Evicted, Eviction};
 pub use view::{Cutover, MapView, View, drift::NewLabel, memory_pool::MemoryPool, redaction::redact_error};
-pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
-
-pub(crate) use int_map::IntMap;
-pub(crate) use jobs::journal::journalled;
-pub(crate) use replica::{
-    packed::Packer,
-    window_states::{created, entity_of},
-};
-pub(crate) use replication::Attachment;
-pub(crate) use scores::{
-    backfilled::{ReplayMode, with_features},
-    kept::{is_blank, is_settled},
-};
 pub(crate) use view::{
     latest::LatestPlan,
     sources::{OnDelete, SourceRules},
 };
+pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};

@@ -3,16 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    catalog::Map,
-    expr::{Predicate, Value},
-    store::{Record, TableReader},
-};
-use embergrid_base::{
-    row::Kind,
-    topology::partition_of,
-    types::{Key, KeyKind, KeyRef, PartitionId},
-};
+use embergrid_base::{row::Kind, topology::partition_of};
+use embergrid_catalog::Map;
+use embergrid_definitions::expr::{Predicate, Value};
+use embergrid_types::{Key, KeyKind, KeyRef, PartitionId};
+
+use crate::store::{Record, TableReader};
 
 /// Keys by their partitions.
 type Keys = BTreeMap<PartitionId, BTreeSet<Key>>;

@@ -2,6 +2,9 @@
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
+use embergrid_base::row::{Kind, Scalar, tuple};
+use embergrid_definitions::expr::{Aggregate, AggregateFunction};
+use embergrid_types::{Error, Result, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -11,11 +14,6 @@ use super::{
     quantiles::Quantiles,
     sorter::push_key,
     sum::{FloatSum, IntSum},
-};
-use crate::expr::{Aggregate, AggregateFunction};
-use embergrid_base::{
-    row::{Kind, Scalar, tuple},
-    types::{Error, Result, shown_name},
 };
 
 /// The memory of a distinct value beside its bytes: its share of a tree node, and the allocator's rounding.

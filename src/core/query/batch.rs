@@ -1,12 +1,9 @@
 //! Consecutive rows of a result.
 
 use bytes::{Bytes, BytesMut};
+use embergrid_base::row::{Column, Kind, Scalar, tuple};
+use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::{
-    row::{Column, Kind, Scalar, tuple},
-    types::Result,
-};
 
 /// Rows as [tuples](tuple), one after another.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Kind, Parameter, Parameters};
+use embergrid_catalog::{Map, ModelVersion};
+use embergrid_definitions::expr::{CallSite, Models};
+use embergrid_types::{Error, Result, SchemaId, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::predictor::kind_of;
-use crate::{
-    binding::Compiled,
-    catalog::{Map, ModelVersion},
-    expr::{CallSite, Models},
-};
-use embergrid_base::{
-    row::{Kind, Parameter, Parameters},
-    types::{Error, Result, SchemaId, Timestamp, shown_name},
-};
+use crate::binding::Compiled;
 
 /// The values that are the same for all nodes of a query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -2,10 +2,10 @@
 
 use std::vec;
 
+use embergrid_types::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::store::Record;
-use embergrid_base::types::Key;
 
 /// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the
 /// keys, so the last key is a position on every replica. With the hash first, sorting does not touch the

@@ -1,8 +1,9 @@
 //! `SHOW TABLES` and `DESCRIBE`: the catalog as results.
 
-use super::Batch;
-use crate::catalog::Map;
 use embergrid_base::row::{Column, Kind};
+use embergrid_catalog::Map;
+
+use super::Batch;
 
 /// The result of `SHOW TABLES`: the column `name`, in ascending order.
 pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {

@@ -1,11 +1,10 @@
 //! `EXPLAIN`: the steps of a query, as a result.
 
-use super::{Access, Batch, Plan};
-use crate::{
-    catalog::Map,
-    expr::{Direction, Expr},
-};
 use embergrid_base::row::Column;
+use embergrid_catalog::Map;
+use embergrid_definitions::expr::{Direction, Expr};
+
+use super::{Access, Batch, Plan};
 
 /// Describes a query: a row for each step, with the text columns `step` and `detail`. `map` is none without
 /// `FROM`.

@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
+use embergrid_base::row::{Scalar, tuple};
+use embergrid_definitions::expr::{Aggregate, AggregateFunction, Grouping, Source};
+use embergrid_types::Result;
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{accumulator::Accumulator, sorter::push_key, values::with_normalized};
-use crate::expr::{Aggregate, AggregateFunction, Grouping, Source};
-use embergrid_base::{
-    row::{Scalar, tuple},
-    types::Result,
-};
 
 /// The memory of a group beside its key and accumulators: its share of a table or tree, and the allocator's
 /// rounding.

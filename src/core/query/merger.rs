@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::tuple;
+use embergrid_definitions::expr::{Source, StepBudget, TURN_STEPS};
+use embergrid_types::Result;
+
 use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::Sorter};
-use crate::expr::{Source, StepBudget, TURN_STEPS};
-use embergrid_base::{row::tuple, types::Result};
 
 /// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then
 /// [`drain`](Self::drain) until it [is empty](Self::is_empty).

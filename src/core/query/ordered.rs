@@ -2,12 +2,9 @@
 //! [normalized keys](super::sorter). Ties are broken by the values, so that a result does not depend on the
 //! order of the rows.
 
+use embergrid_base::row::MAX_ROW_BYTES;
+use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::{
-    row::MAX_ROW_BYTES,
-    types::{Error, Result},
-};
 
 /// The memory of a text beside its bytes and its key: the allocator's rounding.
 const TEXT_BYTES: usize = 32;

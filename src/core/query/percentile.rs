@@ -1,12 +1,9 @@
 //! Exact quantiles: every value is kept, in eight bytes, and the result is selected in linear time.
 
+use embergrid_base::row::{Kind, Scalar};
+use embergrid_definitions::expr::Percentile;
+use embergrid_types::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::expr::Percentile;
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::Timestamp,
-};
 
 /// Numbers or times of one type, as integers that have the same order.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -2,19 +2,19 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use embergrid_base::row::Schema;
+use embergrid_catalog::Map;
+use embergrid_definitions::expr::{
+    Attachment, Expr, ParsedSelect, Scope, Select, SelectContext, Source, Staged, StepBudget, Value,
+};
+use embergrid_types::{Error, KeyRef, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{Arguments, Batch, Context, Predictor, groups::PartialGroups, sorter::Sorter, values::project};
 use crate::{
     binding::{Compiled, Scores},
-    catalog::Map,
-    expr::{Attachment, Expr, ParsedSelect, Scope, Select, SelectContext, Source, Staged, StepBudget, Value},
     filter::scanned_source,
     store::Record,
-};
-use embergrid_base::{
-    row::Schema,
-    types::{Error, KeyRef, Result},
 };
 
 /// The steps to read a row, beside those of the expressions.

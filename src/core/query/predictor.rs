@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Kind, Schema};
+use embergrid_catalog::{ModelVersion, Quantity};
+use embergrid_definitions::expr::{Prediction, Value};
+use embergrid_types::{Result, SchemaId};
+
 use super::Context;
-use crate::{
-    binding::{Compiled, OutputPlan, Scores},
-    catalog::{ModelVersion, Quantity},
-    expr::{Prediction, Value},
-};
-use embergrid_base::{
-    row::{Kind, Schema},
-    types::{Result, SchemaId},
-};
+use crate::binding::{Compiled, OutputPlan, Scores};
 
 /// Gathers the features of a prediction from rows, and reads its value from their scores.
 #[derive(Clone, Debug)]

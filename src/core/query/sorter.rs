@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_definitions::expr::{Direction, Select, Source, Value};
+use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
 
 use super::values::{project, with_normalized};
-use crate::expr::{Direction, Select, Source, Value};
-use embergrid_base::types::Result;
 
 /// The memory of a row beside its bytes and its key: its share of a tree node, and the allocator's rounding.
 const ENTRY_BYTES: usize = 96;

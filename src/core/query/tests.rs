@@ -2,19 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::resource::map::MapSpec;
+use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, Scalar, tuple};
+use embergrid_catalog::{Map, MapKind};
+use embergrid_definitions::expr::{Staged, Statement, StepBudget};
+use embergrid_types::{Class, Epoch, Error, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{
-    catalog::{Map, MapKind},
-    expr::{Staged, Statement, StepBudget},
-    store::{Record, Writer},
-};
-use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Builder, Column, Kind, Parameter, Parameters, Scalar, tuple},
-    types::{Class, Epoch, Error, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId},
-};
+use crate::store::{Record, Writer};
 
 const MAP: MapId = MapId(1);
 

@@ -1,11 +1,9 @@
 //! Evaluates the expressions of a query. A byte that is copied costs a step, which bounds the memory that one
 //! row can add.
 
-use crate::expr::{Expr, Select, Source};
-use embergrid_base::{
-    row::{Kind, MAX_ROW_BYTES, Scalar, tuple},
-    types::{Error, Result},
-};
+use embergrid_base::row::{Kind, MAX_ROW_BYTES, Scalar, tuple};
+use embergrid_definitions::expr::{Expr, Select, Source};
+use embergrid_types::{Error, Result};
 
 /// The longest row of a result, in bytes.
 pub const MAX_RESULT_ROW_BYTES: usize = 2 * MAX_ROW_BYTES;

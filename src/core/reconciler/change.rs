@@ -1,6 +1,6 @@
 //! The view that the reconciler has of a change and of its records. Their encodings are left to the caller.
 
-use embergrid_base::types::{Error, Key, Offset, Result};
+use embergrid_types::{Error, Key, Offset, Result};
 
 use super::{RowId, Step};
 use crate::mapping::Decoded;

@@ -7,10 +7,10 @@
 use std::{io, num::NonZeroU64};
 
 use bytes::{Buf, BufMut};
+use embergrid_types::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Buffer;
-use embergrid_base::types::Key;
 
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.

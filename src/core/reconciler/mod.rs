@@ -25,6 +25,10 @@ mod versions;
 
 use std::io;
 
+use embergrid_catalog::DeleteEffect;
+use embergrid_definitions::expr::Part;
+use embergrid_types::{Error, Offset};
+
 pub use self::{
     buffer::Buffer,
     change::{Mapped, TupleChange},
@@ -37,12 +41,9 @@ use self::{
     versions::Transition,
 };
 use crate::{
-    catalog::DeleteEffect,
-    expr::Part,
     mapping::{Decoded, Mapping},
     partition::RecordOp,
 };
-use embergrid_base::types::{Error, Offset};
 
 /// The most deletes that are released at once.
 const RELEASED_DELETES: usize = 1024;

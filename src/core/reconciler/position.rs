@@ -4,7 +4,7 @@
 //! commits at or after `L`, so the major part of any offset is an LSN from which the server can stream, and
 //! which it may be told as flushed.
 
-use embergrid_base::types::Offset;
+use embergrid_types::Offset;
 
 /// The steps of one change, each with an index of its own.
 #[derive(Clone, Copy)]

@@ -1,8 +1,9 @@
 //! The output queue of a replication stream. It skips the records that were read before, and keeps those of
 //! held [`Versions`].
 
+use embergrid_types::Offset;
+
 use super::{Mapped, versions::Versions};
-use embergrid_base::types::Offset;
 
 /// The records that were decoded and not yet taken.
 pub struct Queue<I> {

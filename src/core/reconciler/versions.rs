@@ -4,12 +4,11 @@
 //! Each version takes the values of its row's last one, and stays a record. So no offset depends on what was
 //! held.
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, Offset};
+
 use super::Mapped;
 use crate::{mapping::Decoded, partition::RecordOp};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, Offset},
-};
 
 /// The most changes, and their bytes, for which a record waits.
 const MAX_CHANGES: usize = 1024;
@@ -127,9 +126,10 @@ fn amended(own: Option<&Decoded>, transition: Transition, last: &Decoded) -> Opt
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{Error, Result};
+
     use super::{Transition::*, *};
     use crate::partition::ReplacementKind;
-    use embergrid_base::types::{Error, Result};
 
     struct Item {
         offset: Offset,

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use embergrid_base::types::{CatalogVersion, Position, Seq};
+use embergrid_types::{CatalogVersion, Position, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::record::Lsn;

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use embergrid_base::types::{Error, PartitionId};
+use embergrid_types::{Error, PartitionId};
 
 /// A file of the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

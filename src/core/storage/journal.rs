@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io, sync::Arc};
 
-use embergrid_base::types::{Now, PartitionId};
+use embergrid_types::{Now, PartitionId};
 
 use super::{Storage, Task, chain::Logged, log::Log, record::Lsn};
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use embergrid_base::types::{CatalogVersion, PartitionId};
+use embergrid_types::{CatalogVersion, PartitionId};
 
 use super::{
     Disk, File,

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, io, ops::Range};
 
-use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Timestamp};
+use embergrid_types::{CatalogVersion, NodeId, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{

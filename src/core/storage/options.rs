@@ -1,8 +1,7 @@
 //! Settings of the storage.
 
-use embergrid_base::types::NodeId;
-
-use crate::catalog::Durability;
+use embergrid_catalog::Durability;
+use embergrid_types::NodeId;
 
 /// Settings of the storage, and the node that owns it.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use embergrid_base::types::{CatalogVersion, PartitionId, Timestamp};
+use embergrid_types::{CatalogVersion, PartitionId, Timestamp};
 
 use super::{File, Storage};
 

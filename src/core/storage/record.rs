@@ -15,7 +15,7 @@
 use std::io;
 
 use bincode::config::standard;
-use embergrid_base::types::{NodeId, PartitionId};
+use embergrid_types::{NodeId, PartitionId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

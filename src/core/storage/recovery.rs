@@ -7,10 +7,9 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Result, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{Durability, FoundReplica, Integrity, Inventory};
+use embergrid_types::{Error, Result, Timestamp};
 
 use super::{
     Disk, File, Options, RecoveredState, Storage,
@@ -23,10 +22,7 @@ use super::{
     segment::SegmentReader,
     watermark,
 };
-use crate::{
-    catalog::{Durability, FoundReplica, Integrity, Inventory},
-    partition::Dormant,
-};
+use crate::partition::Dormant;
 
 /// Recovery reads a segment in so many pieces, which bounds its memory.
 const READS_OF_A_SEGMENT: u64 = 32;

@@ -6,10 +6,9 @@ use std::{
     ops::Range,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{PartitionId, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Integrity;
+use embergrid_types::{PartitionId, Result};
 
 use super::{
     File, Recovery,
@@ -19,10 +18,7 @@ use super::{
     record::{Header, Lsn},
     snapshots,
 };
-use crate::{
-    catalog::Integrity,
-    partition::{Dormant, Limits},
-};
+use crate::partition::{Dormant, Limits};
 
 /// The partitions that a disk has.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::{
     io,
 };
 
-use embergrid_base::types::{PartitionId, Timestamp};
+use embergrid_types::{PartitionId, Timestamp};
 
 use super::{
     Disk, File, Storage,

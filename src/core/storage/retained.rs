@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{PartitionId, Seq};
+use embergrid_types::{PartitionId, Seq};
 
 use super::{File, Storage, chain::Logged, record};
 use crate::partition::{Entry, LogRange};

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use embergrid_base::types::CatalogVersion;
+use embergrid_types::CatalogVersion;
 
 use super::{
     Disk, File,

@@ -2,10 +2,8 @@
 
 use std::{io, sync::Arc};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{CatalogVersion, NodeId, PartitionId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{CatalogVersion, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::{

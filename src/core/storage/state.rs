@@ -8,7 +8,8 @@ use std::{
     },
 };
 
-use embergrid_base::types::{Error, Timestamp};
+use embergrid_catalog::Durability;
+use embergrid_types::{Error, Timestamp};
 use parking_lot::Mutex;
 
 use super::{
@@ -20,7 +21,6 @@ use super::{
     repair::SegmentWatch,
     watermark,
 };
-use crate::catalog::Durability;
 
 /// The log and the snapshots of a node.
 pub struct Storage {

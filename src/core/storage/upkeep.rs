@@ -2,7 +2,8 @@
 
 use std::io;
 
-use embergrid_base::types::Timestamp;
+use embergrid_catalog::{Purge, supervisor::DiskUse};
+use embergrid_types::Timestamp;
 
 use super::{
     File, Storage,
@@ -11,7 +12,6 @@ use super::{
     purge::NO_ENTRY,
     record::Lsn,
 };
-use crate::catalog::{Purge, supervisor::DiskUse};
 
 /// No segment is kept for subscriptions while less than so many reserves are free.
 const SCARCE_RESERVES: u64 = 4;

@@ -6,7 +6,8 @@
 
 use std::io;
 
-use embergrid_base::{mutant::Mutant, types::NodeId};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::NodeId;
 
 use super::{
     Disk, File,

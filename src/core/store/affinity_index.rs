@@ -2,11 +2,11 @@
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Bound};
 
+use embergrid_types::affinity_of;
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Record;
-use embergrid_base::types::affinity_of;
 
 /// The most rows that a reader copies under one lock, so that a large entity does not hold up writes.
 const CHUNK_ROWS: usize = 256;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use embergrid_base::types::{Epoch, JoinId, MapId, Timestamp};
+use embergrid_types::{Epoch, JoinId, MapId, Timestamp};
 
 use super::Record;
 

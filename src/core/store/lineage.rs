@@ -11,7 +11,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use embergrid_base::types::{BindingId, JobId, RowVersion};
+use embergrid_types::{BindingId, JobId, RowVersion};
 use smallvec::SmallVec;
 
 /// Bytes of one entry.

@@ -31,11 +31,11 @@ mod writer;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::RwLock;
-
 pub use affinity_index::AffinityIndex;
+use embergrid_types::MapId;
 pub use lineage::{Lineage, MAX_LINEAGE};
 pub use packed::Malformed;
+use parking_lot::RwLock;
 pub use prefetch::{PREFETCH_BATCH, prefetch};
 pub(crate) use prefetch::{RowPrefetch, prefetch_range, prefetch_value};
 pub use reader::{Cursor, NotServing, Reader};
@@ -46,8 +46,6 @@ pub use table::KeyHash;
 pub(crate) use table::SHARDS;
 pub use table_reader::TableReader;
 pub use writer::Writer;
-
-use embergrid_base::types::MapId;
 
 /// A tree, because it is the fastest for so few maps.
 type Tables = BTreeMap<MapId, Arc<table::Table>>;

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use embergrid_types::KeyRef;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, SeqAccess, Visitor},
@@ -15,7 +16,6 @@ use super::{
     lineage::{self, Lineage, PackedLineage},
     record::{BY_JOB, EXPIRES, LINEAGE, MARK_AT, VERSION_BYTES, read_head},
 };
-use embergrid_base::types::KeyRef;
 
 /// The bytes are no record in canonical form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,12 +90,12 @@ impl<'de> Visitor<'de> for Packed {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{BindingId, JobId, Key, RowVersion, Timestamp};
     use proptest::prelude::*;
     use smallvec::smallvec;
 
     use super::*;
     use crate::store::{Parts, SourceMark};
-    use embergrid_base::types::{BindingId, JobId, Key, RowVersion, Timestamp};
 
     /// A record with everything that one can have.
     fn full(key: &[u8]) -> Record {

@@ -5,7 +5,7 @@
 //! operations. So a caller that has many operations takes each of these steps for all of them (*group
 //! prefetching*: Chen, Ailamaki, Gibbons and Mowry, 2004).
 
-use embergrid_base::types::MapId;
+use embergrid_types::MapId;
 use smallvec::SmallVec;
 
 use super::{KeyHash, Reader, Record, table::Table};

@@ -1,9 +1,9 @@
-//! The records of an [outbox](embergrid_base::types::MapId::outbox), which mostly come and go in the order of
+//! The records of an [outbox](embergrid_types::MapId::outbox), which mostly come and go in the order of
 //! their keys and versions.
 
 use std::{collections::VecDeque, mem};
 
-use embergrid_base::types::RowVersion;
+use embergrid_types::RowVersion;
 
 use super::Record;
 

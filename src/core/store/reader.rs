@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Error, JoinId, MapId};
 use serde::{Deserialize, Serialize};
 
 use super::{Record, Shared, lease::Lease};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Error, JoinId, MapId},
-};
 
 /// The reason why this replica cannot be read now. It must not be mistaken for an empty map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -20,6 +20,8 @@ use std::{
     hint::black_box,
 };
 
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_types::{BindingId, Error, JobId, KeyRef, RowVersion, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
@@ -27,10 +29,6 @@ use super::{
     counted::CountedBytes,
     lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
     packed::Malformed,
-};
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{BindingId, Error, JobId, KeyRef, RowVersion, Timestamp},
 };
 
 pub(super) const VERSION_BYTES: u8 = 0b0000_0111;
@@ -93,7 +91,7 @@ impl<'a> Parts<'a> {
 pub struct Record(CountedBytes);
 
 impl Record {
-    /// Packs a record. The key must come from a valid [`Key`](embergrid_base::types::Key), which has at most
+    /// Packs a record. The key must come from a valid [`Key`](embergrid_types::Key), which has at most
     /// 1,024 bytes.
     pub fn new(parts: &Parts<'_>) -> Record {
         Record::pack(parts)

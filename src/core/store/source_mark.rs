@@ -4,7 +4,7 @@
 //! swept, so in an event map they hold the origin's position of the row's last label change instead (rule
 //! 97).
 
-use embergrid_base::types::{ConnectorId, SplitId};
+use embergrid_types::{ConnectorId, SplitId};
 
 /// The low bits of a position that are kept. The other bits of the mark are the low ones of the source's id.
 const POSITION_BITS: u32 = 48;

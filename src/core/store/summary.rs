@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 use super::{Record, SHARDS};
 

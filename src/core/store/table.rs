@@ -10,6 +10,7 @@ use std::sync::{
 };
 
 use dashmap::{DashMap, RwLock, SharedValue};
+use embergrid_types::{MapId, RowVersion, Timestamp, affinity_of};
 use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
@@ -18,7 +19,6 @@ use super::{
     AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::RecordQueue, summary::Summary,
     uses::Uses,
 };
-use embergrid_base::types::{MapId, RowVersion, Timestamp, affinity_of};
 
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_types::MapId;
+
 use super::{
     AffinityIndex, NotServing, Reader, Record,
     table::{Seed, Table},
 };
-use embergrid_base::types::MapId;
 
 /// The committed rows of one map in one partition.
 pub struct TableReader {

@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 
+use embergrid_types::{Epoch, JoinId, Key, RowVersion};
 use smallvec::smallvec;
 
 use super::*;
-use embergrid_base::types::{Epoch, JoinId, Key, RowVersion};
 
 const MAP: MapId = MapId(1);
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Epoch, JoinId, MapId, RowVersion, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     prefetch_value,
     table::{Seed, Table},
 };
-use embergrid_base::types::{Epoch, JoinId, MapId, RowVersion, Timestamp};
 
 /// The only handle that can change a replica's rows. The partition's core owns it.
 pub struct Writer {

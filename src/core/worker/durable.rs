@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{CatalogVersion, JoinId, NodeId, Now, PartitionId, Position};
+use embergrid_catalog::{Configuration, Divergence, Offer};
+use embergrid_types::{CatalogVersion, JoinId, NodeId, Now, PartitionId, Position};
 
 use super::{Effect, Proposed, Setup, Worker};
 use crate::{
-    catalog::{Configuration, Divergence, Offer},
-    feed,
+    feed, partition,
     partition::{
-        self, Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Proposal, Receipt, RoleKind, Snapshot,
+        Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Proposal, Receipt, RoleKind, Snapshot,
         Standing,
     },
 };

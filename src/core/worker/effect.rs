@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::Map;
+use embergrid_definitions::{enrich::Incident, rolling::Untimely};
+use embergrid_types::{Error, NodeId, PartitionId, PlacementVersion};
+
 use super::{LogRead, Proposed};
 use crate::{
-    catalog::Map,
-    enrich::Incident,
     feed,
     partition::{
         Decided, Difference, Dormant, Entry, FillKind, NewLabel, Origin, Outcome, ProcessorTask, ReasonsTask,
         Request, ScoreTask, Served, WorkReply,
     },
-    rolling::Untimely,
     store::Reader,
 };
-use embergrid_base::types::{Error, NodeId, PartitionId, PlacementVersion};
 
 /// An action that the caller carries out for the worker. Messages for other nodes are not effects: see
 /// [`Worker::send`](super::Worker::send).

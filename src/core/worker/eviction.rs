@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_catalog::Configuration;
+use embergrid_types::{NodeId, Now, Seq};
+
 use super::{Effect, Worker};
-use crate::{
-    catalog::{Configuration, WhenFull},
-    partition::{Core, Eviction},
-};
-use embergrid_base::types::{NodeId, Now, Seq};
+use crate::partition::{Core, Eviction};
 
 /// Rows that are evicted in one tick, about, so that a tick stays short.
 pub(super) const EVICTED_PER_TICK: usize = 16_384;

@@ -7,7 +7,7 @@
 
 use std::mem;
 
-use embergrid_base::types::{NodeId, Now, PartitionId};
+use embergrid_types::{NodeId, Now, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use super::{Effect, PeerMessage, Primaries, Setup, Traffic, Worker, frames::fitting};
@@ -177,7 +177,7 @@ impl Worker {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::{MapId, Position};
+    use embergrid_types::{MapId, Position};
 
     use super::*;
 

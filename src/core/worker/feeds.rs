@@ -10,7 +10,8 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::types::{Now, PartitionId};
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Now, PartitionId};
 
 use super::{
     Effect, Primaries, Worker,
@@ -19,8 +20,8 @@ use super::{
     unit::Unit,
 };
 use crate::{
-    expr::StepBudget,
-    feed::{self, Delivery, Heartbeat, PartitionSet, SubscriberId},
+    feed,
+    feed::{Delivery, Heartbeat, PartitionSet, SubscriberId},
 };
 
 /// The steps to open or to close a subscription in one partition.

@@ -3,12 +3,12 @@
 
 use std::{mem, vec::Drain};
 
+use embergrid_types::{JoinId, NodeId, Now, PartitionId};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Effect, Envelope, LinkMessage, Worker, WorkerId};
 use crate::partition::{Body, Frame, Input};
-use embergrid_base::types::{JoinId, NodeId, Now, PartitionId};
 
 /// Bytes of frames after which a message is full, about.
 const MESSAGE_BYTES: usize = 4 << 20;

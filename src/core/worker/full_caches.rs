@@ -6,12 +6,11 @@
 
 use std::cmp::Reverse;
 
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_types::{MapId, Now, Seq};
+
 use super::{Effect, Worker, eviction::EVICTED_PER_TICK};
-use crate::{
-    catalog::WhenFull,
-    partition::{Eviction, MemoryPool},
-};
-use embergrid_base::types::{MapId, Now, Seq};
+use crate::partition::{Eviction, MemoryPool};
 
 impl Worker {
     /// Evicts from the caches that exceed this node's share of their `max_memory`.

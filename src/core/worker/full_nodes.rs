@@ -5,12 +5,12 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_catalog::Configuration;
+use embergrid_types::{NodeId, Now, PartitionId};
+
 use super::{Effect, Worker};
-use crate::{
-    catalog::{Configuration, WhenFull},
-    partition,
-};
-use embergrid_base::types::{NodeId, Now, PartitionId};
+use crate::partition;
 
 /// The nodes that have reached their memory limit.
 #[derive(Debug, Default)]

@@ -2,16 +2,17 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_catalog::Catalog;
+use embergrid_types::{NodeId, PartitionId, Result, SessionId};
+
 use super::{LogRead, PeerMessage, Refused};
 use crate::{
     binding::Scores,
-    catalog::Catalog,
     feed,
     partition::{
         Entry, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket, View,
     },
 };
-use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 
 /// An event that a worker handles.
 #[derive(Debug)]

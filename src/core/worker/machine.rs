@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::{Catalog, Configuration};
+use embergrid_types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
 use smallvec::SmallVec;
 
 use super::{
@@ -21,12 +23,10 @@ use super::{
     unit::{Unit, core_in, unit_in},
 };
 use crate::{
-    catalog::{Catalog, Configuration},
-    feed,
-    partition::{self, Account, Core, DiskWrite, Exchange, Limits, Origin, PrefetchStep, Timing, View},
+    feed, partition,
+    partition::{Account, Core, DiskWrite, Exchange, Limits, Origin, PrefetchStep, Timing, View},
     store::PREFETCH_BATCH,
 };
-use embergrid_base::types::{Error, Incarnation, KeyUser, NodeId, Now, PartitionId};
 
 /// The parameters of a new worker.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 //! rows, but returns only pages that are entirely free. So removed rows count as free memory until the
 //! resident set size reflects them.
 
-use crate::catalog::supervisor::{Headroom, MemoryUse};
+use embergrid_catalog::supervisor::{Headroom, MemoryUse};
 
 /// Thresholds are counted in parts of the limit.
 const PARTS: u64 = 32;

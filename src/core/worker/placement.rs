@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, Configuration};
+use embergrid_types::{JoinId, Now};
+
 use super::{Effect, Worker, unit::Replica};
-use crate::{
-    catalog::{Catalog, Configuration},
-    partition::{Core, Input, RoleKind, Setup},
-};
-use embergrid_base::types::{JoinId, Now};
+use crate::partition::{Core, Input, RoleKind, Setup};
 
 impl Worker {
     /// Brings every partition of this worker to the configuration that the catalog has of it.

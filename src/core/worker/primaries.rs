@@ -1,7 +1,7 @@
 //! The node of each partition's primary, by the latest placement that this node knows.
 
-use crate::catalog::Catalog;
-use embergrid_base::types::{Class, Error, NodeId, PartitionId, PlacementVersion};
+use embergrid_catalog::Catalog;
+use embergrid_types::{Class, Error, NodeId, PartitionId, PlacementVersion};
 
 /// The primaries' nodes, as of one version of the placement.
 #[derive(Debug, Default)]

@@ -8,11 +8,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::{
-    catalog::{Catalog, Command, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Response},
-    partition::Proposal,
-};
-use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId};
+use embergrid_catalog::{Catalog, Command, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Response};
+use embergrid_types::{Epoch, Generation, JoinId, PartitionId};
+
+use crate::partition::Proposal;
 
 /// The most commands in flight. Several are allowed because a primary that hands over serves nobody until
 /// that is decided, so it should not wait for earlier proposals. Changes that arrive at the limit are batched

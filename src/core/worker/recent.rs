@@ -1,8 +1,9 @@
 //! The newest writes to a map, read from the retained logs. Writes pay nothing for it.
 
+use embergrid_types::{MapId, PartitionId, Timestamp};
+
 use super::Worker;
 use crate::store::Record;
-use embergrid_base::types::{MapId, PartitionId, Timestamp};
 
 /// The most changes that one request looks at, over all partitions of the cluster. The worker serves no write
 /// meanwhile.

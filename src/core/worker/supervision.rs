@@ -9,14 +9,14 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::{
+    Catalog, Command, Observations, supervisor,
+    supervisor::{Beacon, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
+};
+use embergrid_types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::timekeeper::{ClockStatus, Offset, Reading, Timekeeper};
-use crate::catalog::{
-    Catalog, Command, Observations,
-    supervisor::{self, Beacon, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
-};
-use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
 
 /// The interval of heartbeats, in microseconds: see [`Supervision::beacon`].
 pub const BEACON_EVERY_US: u64 = 50_000;

@@ -6,10 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{NodeId, Now, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{NodeId, Now, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Clocks that differ by at most this much agree.

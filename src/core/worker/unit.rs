@@ -1,11 +1,13 @@
 //! The state of one partition in a worker.
 
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Error, JoinId, PartitionId, Seq};
+
 use crate::{
-    expr::StepBudget,
-    feed::{self, Feed, Source},
+    feed,
+    feed::{Feed, Source},
     partition::{Core, Dormant},
 };
-use embergrid_base::types::{Error, JoinId, PartitionId, Seq};
 
 /// One partition, and this node's replica of it, if it holds one.
 pub(super) struct Unit {

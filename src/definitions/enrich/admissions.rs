@@ -7,15 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::{
-    row::{
-        LABELS_ADMITTED, RowRef, Scalar,
-        enrichment::MAX_AHEAD_MS,
-        label::{BoolLabel, Changes},
-        with_scores,
-    },
-    types::{Error, Result, Timestamp},
+use embergrid_base::row::{
+    LABELS_ADMITTED, RowRef, Scalar,
+    enrichment::MAX_AHEAD_MS,
+    label::{BoolLabel, Changes},
+    with_scores,
 };
+use embergrid_types::{Error, Result, Timestamp};
 
 use super::{Labels, Rewrite, Windows};
 use crate::rolling::Event;

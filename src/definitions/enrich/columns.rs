@@ -1,15 +1,13 @@
 //! The columns that enrichment adds to a schema, and their types.
 
-use embergrid_base::{
-    row::{
-        BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
-        enrichment::{Computed, Enrichment, Lookup, Section},
-        rolling_file::{Feature, Rolling},
-    },
-    types::{
-        Error, KeyKind, Result,
-        topological::{format_cycle, visit},
-    },
+use embergrid_base::row::{
+    BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
+    enrichment::{Computed, Enrichment, Lookup, Section},
+    rolling_file::{Feature, Rolling},
+};
+use embergrid_types::{
+    Error, KeyKind, Result,
+    topological::{format_cycle, visit},
 };
 
 use super::{MapShape, OtherMaps};

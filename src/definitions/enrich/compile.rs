@@ -3,15 +3,13 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{
-        BACKFILL, CONTEXT, Kind, Schema,
-        enrichment::{self as definition, Computed, Enrichment},
-        label::BoolLabel,
-        rolling_file::{Aggregate, Arguments, Feature, Rolling},
-    },
-    types::{Error, KeyKind, MapId, Result, shown_name, topological::depths},
+use embergrid_base::row::{
+    BACKFILL, CONTEXT, Kind, Schema, enrichment as definition,
+    enrichment::{Computed, Enrichment},
+    label::BoolLabel,
+    rolling_file::{Aggregate, Arguments, Feature, Rolling},
 };
+use embergrid_types::{Error, KeyKind, MapId, Result, shown_name, topological::depths};
 
 use super::{
     ComputedColumns, ContextColumns, Enricher, Label, Labels, Lookup, Progress, Section, SectionKind,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Schema},
-    types::{KeyRef, Result},
 };
+use embergrid_types::{KeyRef, Result};
 use smallvec::SmallVec;
 
 use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, Source, StepBudget, Value};

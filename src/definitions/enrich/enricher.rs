@@ -5,8 +5,8 @@ use std::{ops::Range, sync::Arc};
 use embergrid_base::{
     row::{RowRef, Scalar, Schema, enrichment::ContextStatus},
     topology::partition_of,
-    types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp},
 };
+use embergrid_types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
 use crate::expr::Source;

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{Schema, enrichment::Windows, rolling_file::Rolling},
-    types::{Error, Result},
-};
+use embergrid_base::row::{Schema, enrichment::Windows, rolling_file::Rolling};
+use embergrid_types::{Error, Result};
 
 use super::MapShape;
 use crate::{

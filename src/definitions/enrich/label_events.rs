@@ -13,8 +13,8 @@ use std::{
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, LABELS_SENT, RowRef, Scalar, label::BoolLabel, with_scores},
-    types::{Key, Result, SchemaId, Timestamp},
 };
+use embergrid_types::{Key, Result, SchemaId, Timestamp};
 
 use super::{Enricher, Rewrite, Section, SectionEvent, Windows, admissions::Admissions};
 use crate::{

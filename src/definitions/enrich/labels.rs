@@ -1,12 +1,10 @@
 //! Labels: columns whose values become known after the row was scored (protocol rule 66).
 
-use embergrid_base::{
-    row::{
-        Editor, RowRef, Scalar,
-        label::{BoolLabel, Changes, check_after_row},
-    },
-    types::{Result, Timestamp},
+use embergrid_base::row::{
+    Editor, RowRef, Scalar,
+    label::{BoolLabel, Changes, check_after_row},
 };
+use embergrid_types::{Result, Timestamp};
 
 use super::{
     admissions::Admissions,
@@ -152,10 +150,8 @@ fn set_times(editor: &mut Editor<'_>, label: BoolLabel, changes: &Changes) -> Re
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::{
-        row::{Builder, Column, Kind, Schema},
-        types::SchemaId,
-    };
+    use embergrid_base::row::{Builder, Column, Kind, Schema};
+    use embergrid_types::SchemaId;
 
     use super::*;
 

@@ -1,13 +1,11 @@
 //! The comparison of a written label with the stored one: a change, a repeat, or an outdated report (protocol
 //! rule 66).
 
-use embergrid_base::{
-    row::{
-        Kind, RowRef,
-        label::{BoolLabel, Changes, check_stated},
-    },
-    types::{Error, Result, Timestamp},
+use embergrid_base::row::{
+    Kind, RowRef,
+    label::{BoolLabel, Changes, check_stated},
 };
+use embergrid_types::{Error, Result, Timestamp};
 
 /// A write, as far as labels depend on it.
 #[derive(Clone, Copy, Debug)]

@@ -2,10 +2,8 @@
 
 use std::{ops::Range, sync::Arc};
 
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema, entity_key, label::BoolLabel},
-    types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
-};
+use embergrid_base::row::{Kind, RowRef, Scalar, Schema, entity_key, label::BoolLabel};
+use embergrid_types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp};
 
 use super::ComputedColumns;
 use crate::{

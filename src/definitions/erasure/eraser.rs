@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{
-    row::RowRef,
-    types::{Key, KeyRef, MapId, Result},
-};
+use embergrid_base::row::RowRef;
+use embergrid_types::{Key, KeyRef, MapId, Result};
 
 use super::{Subjects, subjects::Selector};
 use crate::{

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::{
-    row::{
-        Kind, RowRef,
-        enrichment::{Section, Windows},
-        parse_entity,
-    },
-    types::{Error, Key, KeyRef, Result, count, shown_name},
+use embergrid_base::row::{
+    Kind, RowRef,
+    enrichment::{Section, Windows},
+    parse_entity,
 };
+use embergrid_types::{Error, Key, KeyRef, Result, count, shown_name};
 use serde::{Deserialize, Serialize};
 
 use crate::{

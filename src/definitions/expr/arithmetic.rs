@@ -1,12 +1,13 @@
 //! The values of `+`, `-`, `*`, `/` and `%`.
 
+use embergrid_types::Timestamp;
+
 use super::{
     calendar, decimal,
     eval::Fault,
     node::Operator,
     value::{Type, Value},
 };
-use embergrid_base::types::Timestamp;
 
 /// `left op right`, of the type `result`; null if either is.
 #[inline]

@@ -1,9 +1,10 @@
 //! Attachments: the values of a row that a query computes outside of its expressions.
 
+use embergrid_base::row::Kind;
+use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
 
 use super::{Expr, node::Node};
-use embergrid_base::{row::Kind, types::Result};
 
 /// A value that is [attached](super::Source::with_attached) to each row.
 #[derive(Debug)]

@@ -5,6 +5,8 @@
 
 use std::{borrow::Cow, fmt::Write};
 
+use embergrid_base::row::{Parameter, Parameters};
+use embergrid_types::{Result, check_expression_length, to_hex};
 use sqlparser::{
     keywords::Keyword,
     tokenizer::{Location, Token, TokenWithSpan},
@@ -13,10 +15,6 @@ use sqlparser::{
 use super::{
     parameter::{find, float_literal, vector_of},
     parse::tokens,
-};
-use embergrid_base::{
-    row::{Parameter, Parameters},
-    types::{Result, check_expression_length, to_hex},
 };
 
 /// Replaces each placeholder with the literal of its parameter. A text without parameters is returned as it

@@ -1,5 +1,6 @@
 //! Dates in expressions: `EXTRACT`, `AT TIME ZONE` and the arithmetic of months.
 
+use embergrid_types::Timestamp;
 use jiff::{
     SignedDuration, Span,
     civil::DateTime,
@@ -12,7 +13,6 @@ use super::{
     scope::Source,
     value::{Type, Value},
 };
-use embergrid_base::types::Timestamp;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 /// The Gregorian calendar repeats after 400 years, weekdays included.

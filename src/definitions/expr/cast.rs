@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use embergrid_types::{TimeUnit, Timestamp};
 use sqlparser::ast::{DataType, ExactNumberInfo, TimezoneInfo};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     time_text::parse_time,
     value::{Type, Value},
 };
-use embergrid_base::types::{TimeUnit, Timestamp};
 
 pub(super) const INEXACT: Fault =
     Fault::Argument(&("a decimal has more than 15 digits", "cast it to DOUBLE first to accept rounding"));

@@ -2,6 +2,9 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
+use embergrid_base::row::{MAX_ROW_BYTES, Scalar};
+use embergrid_types::{Error, KeyRef, WrongUnit, shown_name};
+
 use super::{
     arithmetic::arithmetic,
     function::Function,
@@ -11,10 +14,6 @@ use super::{
     scope::{Source, Stored, check_length},
     steps::MAX_ROW_STEPS,
     value::Value,
-};
-use embergrid_base::{
-    row::{MAX_ROW_BYTES, Scalar},
-    types::{Error, KeyRef, WrongUnit, shown_name},
 };
 
 /// An evaluation error.

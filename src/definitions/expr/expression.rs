@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Kind, Scalar};
+use embergrid_types::{Result, SchemaId};
+
 use super::{
     compile,
     eval::{Fault, eval},
@@ -9,10 +12,6 @@ use super::{
     parse,
     scope::{Scope, Source, Stored},
     value::{Type, Value},
-};
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::{Result, SchemaId},
 };
 
 /// The steps of one operation, beside those for the texts that it goes through.

@@ -2,6 +2,7 @@
 
 use std::{mem, sync::Arc};
 
+use embergrid_types::TimeUnit;
 use jiff::tz::TimeZone;
 
 use super::{
@@ -23,7 +24,6 @@ use super::{
     value::{Type, Value},
     vector::VectorFunction,
 };
-use embergrid_base::types::TimeUnit;
 
 /// A function or operator that evaluates all its arguments. Except for `IsDistinct`, it is null if one of
 /// them is.

@@ -1,7 +1,8 @@
 //! The function table: the names and the usage of each function, and what the compiler calls for it.
 
+use embergrid_types::TimeUnit;
+
 use super::{calendar::Field, json::Output, math::Math, record::Demand, text::Text, vector::Distance};
-use embergrid_base::types::TimeUnit;
 
 /// The implementation that a function name resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -166,7 +166,7 @@ fn skipped(text: &str, chars: usize) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::KeyRef;
+    use embergrid_types::KeyRef;
     use proptest::{collection::vec, prelude::*, sample::select};
 
     use super::{super::steps::StepBudget, *};

@@ -1,6 +1,6 @@
 //! A type-checked expression.
 
-use embergrid_base::types::KeyKind;
+use embergrid_types::KeyKind;
 
 use super::{
     function::Function,

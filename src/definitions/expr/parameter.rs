@@ -1,14 +1,12 @@
 //! The meaning of a parameter: that of its literal.
 
+use embergrid_base::row::{Parameter, Parameters, special_float};
+use embergrid_types::{Error, Result, nearest, shown_name};
 use sqlparser::tokenizer::Location;
 
 use super::{
     parse::position,
     value::{Type, Value},
-};
-use embergrid_base::{
-    row::{Parameter, Parameters, special_float},
-    types::{Error, Result, nearest, shown_name},
 };
 
 /// The most digits of an exact decimal.

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use embergrid_types::{Error, Result, check_expression_length};
 use sqlparser::{
     ast::{Expr, Ident},
     dialect::{AnsiDialect, Dialect, Precedence},
@@ -11,7 +12,6 @@ use sqlparser::{
 };
 
 use super::function_table::{Callee, Entry};
-use embergrid_base::types::{Error, Result, check_expression_length};
 
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.
 pub(super) const MAX_TOKENS: usize = 4096;

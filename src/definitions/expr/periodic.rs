@@ -1,13 +1,14 @@
 //! Static analysis of periodicity: finds the expressions that follow the calendar, such as the hour or the
 //! weekday.
 
+use embergrid_base::row::{Column, Kind, Schema};
+
 use super::{
     Expr,
     calendar::Field,
     function::Function,
     node::{Node, Operator},
 };
-use embergrid_base::row::{Column, Kind, Schema};
 
 /// How a value depends on time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +80,9 @@ impl Periodicity {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SchemaId;
+
     use super::{super::Scope, *};
-    use embergrid_base::types::SchemaId;
 
     #[test]
     fn only_what_repeats_with_the_calendar_is_periodic() {

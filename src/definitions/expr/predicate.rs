@@ -1,5 +1,7 @@
 //! Conditions on rows.
 
+use embergrid_types::{Error, Result, shown_name};
+
 use super::{
     Expr, Periodicity, Scope, Source,
     eval::test,
@@ -8,7 +10,6 @@ use super::{
     node::{Comparison, Node},
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, shown_name};
 
 /// An expression that is true or false, or unknown.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use embergrid_types::check_expression_length;
 use regex_automata::{
     nfa::thompson::{Compiler, Config, State, WhichCaptures, pikevm::PikeVM},
     util::syntax,
@@ -13,8 +14,6 @@ use regex_syntax::ast::{
     self, AssertionKind, Ast, ClassPerl, ClassPerlKind, ClassSetBinaryOp, ClassSetItem, Span, Visitor,
     parse::ParserBuilder,
 };
-
-use embergrid_base::types::check_expression_length;
 
 use super::{eval::Fault, function::Function, node::Node, scope::Source};
 

@@ -1,9 +1,7 @@
 //! The names that an expression may use, and the row that it is evaluated on.
 
-use embergrid_base::{
-    row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema},
-    types::{KeyKind, KeyRef, Timestamp},
-};
+use embergrid_base::row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema};
+use embergrid_types::{KeyKind, KeyRef, Timestamp};
 
 use super::{eval::Fault, record::Argument, steps::StepBudget, value::Value};
 

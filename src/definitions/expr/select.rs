@@ -1,11 +1,10 @@
 //! A type-checked `SELECT`.
 
+use embergrid_base::row::{Column, Parameter};
+use embergrid_types::{Result, SchemaId};
+
 use super::{
     Aggregate, Attachment, CallSite, Expr, Models, ParsedSelect, Predicate, Prediction, Scope, compile,
-};
-use embergrid_base::{
-    row::{Column, Parameter},
-    types::{Result, SchemaId},
 };
 
 /// The clauses of a query, in the order of their evaluation. With a grouping, `order` and `outputs` are

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_types::{Error, Result, shown_name};
 use sqlparser::{
     ast::{Expr, Value},
     parser::Parser,
@@ -15,7 +16,6 @@ use super::{
     parse::{Sql, parser, position, syntax_error},
     select::Direction,
 };
-use embergrid_base::types::{Error, Result, shown_name};
 
 const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] \
                        [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";

@@ -1,8 +1,7 @@
 //! `STRPTIME`: DuckDB's formats, translated to those of jiff.
 
+use embergrid_types::{Timestamp, check_expression_length};
 use jiff::fmt::strtime::BrokenDownTime;
-
-use embergrid_base::types::check_expression_length;
 
 use super::{
     calendar::{self, EPOCH},
@@ -10,7 +9,6 @@ use super::{
     scope::Source,
     value::Type,
 };
-use embergrid_base::types::Timestamp;
 
 const MISMATCH: Fault =
     Fault::Argument(&("a text is not a time of this format", "TRY_STRPTIME makes the result null instead"));

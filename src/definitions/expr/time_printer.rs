@@ -1,9 +1,9 @@
 //! `STRFTIME`: DuckDB's formats, translated to those of jiff.
 
+use embergrid_types::{Timestamp, check_expression_length};
 use jiff::fmt::strtime;
 
 use super::{calendar, eval::Fault, scope::Source};
-use embergrid_base::types::{Timestamp, check_expression_length};
 
 const UNPRINTABLE: Fault =
     Fault::Argument(&("a time has no text of this format", "write its year with `%Y`"));

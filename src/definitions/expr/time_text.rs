@@ -1,5 +1,6 @@
 //! Parsing dates and times.
 
+use embergrid_types::Timestamp;
 use jiff::{fmt::temporal::Pieces, tz::TimeZone};
 
 use super::{
@@ -7,7 +8,6 @@ use super::{
     eval::Fault,
     value::Type,
 };
-use embergrid_base::types::Timestamp;
 
 const MALFORMED: Fault = Fault::Cast("a timestamp");
 /// The longest text: enough for nanoseconds and the name of any zone.

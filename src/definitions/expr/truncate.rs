@@ -1,5 +1,6 @@
 //! Units of the calendar: `DATE_TRUNC` rounds a timestamp down to one, and `DATE_DIFF` counts them.
 
+use embergrid_types::Timestamp;
 use jiff::{
     civil::Date,
     tz::{Offset, TimeZone},
@@ -9,7 +10,6 @@ use super::{
     calendar::{CYCLE_MS, DAY_MS, at_time_zone, civil, in_range},
     eval::Fault,
 };
-use embergrid_base::types::Timestamp;
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

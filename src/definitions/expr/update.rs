@@ -2,6 +2,8 @@
 
 use std::{mem, sync::Arc};
 
+use embergrid_base::row::{Builder, Column, Kind, RowRef, check_rounding, keep_missing};
+use embergrid_types::{Error, KeyRef, Result, SchemaId};
 use sqlparser::ast;
 
 use super::{
@@ -12,10 +14,6 @@ use super::{
     parse::position,
     regex,
     value::{Type, Value},
-};
-use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, check_rounding, keep_missing},
-    types::{Error, KeyRef, Result, SchemaId},
 };
 
 /// Assignments to columns of a feature map. All right sides see the row as it was.
@@ -186,8 +184,9 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_base::row::Schema;
+
+    use super::*;
 
     #[test]
     fn assignments_share_the_text() {

@@ -2,10 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
-use embergrid_base::{
-    row::{Kind, Scalar, VectorRef},
-    types::{KeyKind, KeyRef, Timestamp, to_hex},
-};
+use embergrid_base::row::{Kind, Scalar, VectorRef};
+use embergrid_types::{KeyKind, KeyRef, Timestamp, to_hex};
 
 /// The result of an expression, borrowed from the row, the key or the expression where possible.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,10 +1,8 @@
 //! The length of the longest window state that a definition allows. Every event copies its entity's window
 //! state, on every replica.
 
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result},
-};
+use embergrid_base::row::Kind;
+use embergrid_types::{Error, Result};
 
 use super::{
     Plan, Tag,

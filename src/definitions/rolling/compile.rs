@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{
-        ADMITTED, CREATED, Column, Kind, Schema,
-        rolling_file::{Aggregate, Arguments, DEFAULT_KEEP, Feature, Rolling},
-    },
-    types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key},
+use embergrid_base::row::{
+    ADMITTED, CREATED, Column, Kind, Schema,
+    rolling_file::{Aggregate, Arguments, DEFAULT_KEEP, Feature, Rolling},
 };
+use embergrid_types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key};
 
 use super::{
     EntityKind, Layout, Plan,

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use embergrid_base::types::{MapId, Timestamp};
+use embergrid_types::{MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Plan;

@@ -1,7 +1,7 @@
 //! The layout of window states: what a replica has to know to fold events.
 
 use embergrid_base::row::Kind;
-pub use embergrid_base::row::enrichment::MAX_AHEAD_MS;
+use embergrid_base::row::enrichment::MAX_AHEAD_MS;
 use serde::{Deserialize, Serialize};
 
 /// Tiles of one window: its old edge moves in steps of at most this part of it.

@@ -46,7 +46,7 @@ pub(crate) use event::LabelChange;
 pub use event::{Event, Events, RowId};
 pub use features::Features;
 pub use horizon::Horizons;
-pub use layout::{Layout, MAX_AHEAD_MS};
+pub use layout::Layout;
 pub use origin::{EntityKind, Tag};
 pub use plan::{Plan, Untimely};
 pub use window_state::WindowState;

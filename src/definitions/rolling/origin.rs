@@ -10,13 +10,11 @@
 //! sample   the length of the origin (LEB128), the origin, the value; nothing once it is erased
 //! ```
 
-use embergrid_base::{
-    row::{
-        Column, Kind, ORIGIN_PREFIX, RowRef, Scalar, Schema,
-        rolling_file::{Aggregate, Feature},
-    },
-    types::{Digest, KeyRef},
+use embergrid_base::row::{
+    Column, Kind, ORIGIN_PREFIX, RowRef, Scalar, Schema,
+    rolling_file::{Aggregate, Feature},
 };
+use embergrid_types::{Digest, KeyRef};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 

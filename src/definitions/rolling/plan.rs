@@ -3,14 +3,12 @@
 
 use std::{ops::Range, sync::Arc};
 
-use embergrid_base::{
-    row::{
-        Kind, RowRef, Scalar, Schema,
-        enrichment::is_future,
-        rolling_file::{Aggregate, Arguments, FutureEvents},
-    },
-    types::{Error, Result, SchemaId, Timestamp},
+use embergrid_base::row::{
+    Kind, RowRef, Scalar, Schema,
+    enrichment::is_future,
+    rolling_file::{Aggregate, Arguments, FutureEvents},
 };
+use embergrid_types::{Error, Result, SchemaId, Timestamp};
 
 use super::{
     EntityKind, Event, Features, Layout, WindowState, decay,

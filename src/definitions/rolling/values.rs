@@ -5,10 +5,8 @@
 
 use std::cmp::Ordering;
 
-use embergrid_base::{
-    row::{Kind, Scalar, VectorRef},
-    types::Timestamp,
-};
+use embergrid_base::row::{Kind, Scalar, VectorRef};
+use embergrid_types::Timestamp;
 
 use super::{
     layout::SeriesKind,

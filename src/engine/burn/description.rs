@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::{nearest, read_toml};
 use serde::Deserialize;
 
 use super::{super::Error, DESCRIPTION, unreadable};
-use embergrid_types::{nearest, read_toml};
 
 /// The only version of the description format so far.
 const FORMAT: u32 = 1;

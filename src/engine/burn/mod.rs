@@ -33,9 +33,10 @@ mod lower;
 mod tests;
 mod weights;
 
-use super::{Error, Format, Limits, graph::Graph};
 use description::Description;
 use weights::Weights;
+
+use super::{Error, Format, Limits, graph::Graph};
 
 /// The metadata key of the description.
 const DESCRIPTION: &str = "embergrid";

@@ -7,6 +7,7 @@ use std::{
 };
 
 use burn_backend::{bf16, f16};
+use embergrid_types::{cold_sort_by_key, nearest};
 use serde::{
     Deserialize, Deserializer,
     de::{Error as _, MapAccess, Visitor},
@@ -16,7 +17,6 @@ use super::{
     super::{Error, Limits},
     unreadable,
 };
-use embergrid_types::{cold_sort_by_key, nearest};
 
 /// The maximum size of the header in bytes, since it is parsed at once. Enough for tens of thousands of
 /// tensors.

@@ -5,8 +5,10 @@
 
 use std::collections::HashMap;
 
-use super::instruction::{Instruction, Span};
-use super::output::Output;
+use super::{
+    instruction::{Instruction, Span},
+    output::Output,
+};
 
 /// Removes unused instructions and assigns memory to the results of the others. Returns the total size in
 /// `f64` columns.

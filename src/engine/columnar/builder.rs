@@ -5,11 +5,14 @@ use foldhash::HashMap;
 use pulp::bytemuck::Pod;
 use smallvec::SmallVec;
 
-use super::allocate::allocate;
-use super::instruction::{Instruction, Kernel, Layout, Span, Text, TextInput, Tile};
-use super::output::Output;
-use super::symbol::{Column, Content, INTEGER_LIMIT, Symbol};
-use super::{BLOCK, Precision, Program, RowCost, Term, constants};
+use super::{
+    BLOCK, Precision, Program, RowCost, Term,
+    allocate::allocate,
+    constants,
+    instruction::{Instruction, Kernel, Layout, Span, Text, TextInput, Tile},
+    output::Output,
+    symbol::{Column, Content, INTEGER_LIMIT, Symbol},
+};
 use crate::{Data, Limits, budget};
 
 /// The maximum number of elements per row in a tensor. Wider tensors fill SIMD vectors without tiling.

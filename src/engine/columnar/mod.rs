@@ -22,8 +22,10 @@ mod symbol;
 mod tests;
 
 pub(crate) use builder::{Builder, Math};
+use instruction::{Instruction, Text, Tile};
 pub(crate) use kernels::{Binary, Lines, Metric, Order, Reduction};
 pub(crate) use lower::{Call, Form, Lowered, Rule, compile};
+use output::Output;
 pub(crate) use symbol::{Precision, Term, constants, repeat_each};
 
 use crate::{
@@ -31,8 +33,6 @@ use crate::{
     budget::{self, Budget},
     scratch,
 };
-use instruction::{Instruction, Text, Tile};
-use output::Output;
 
 /// A tile has one lane, or a multiple of this many.
 const BLOCK: usize = 16;

@@ -2,9 +2,11 @@
 
 use pulp::bytemuck::{Pod, cast_slice};
 
-use super::instruction::{Span, Tile};
-use super::symbol::{INTEGER_BIAS, Symbol};
-use super::{Builder, Precision};
+use super::{
+    Builder, Precision,
+    instruction::{Span, Tile},
+    symbol::{INTEGER_BIAS, Symbol},
+};
 use crate::{
     CowTensor, DType, Data, Tensor, scratch,
     tensor::{Element, each_data},

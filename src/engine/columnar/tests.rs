@@ -2,13 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::golden::{Sample, Tolerance, compare, sample_dirs};
-use crate::onnx::proto::{
-    AttributeProto, DimensionKind, DimensionProto, NodeProto, TensorProto, TensorShapeProto, TypeKind,
-    attribute, element,
+use crate::{
+    CowTensor, Data, Executor, Format, Limits, Model, Options, Tensor,
+    golden::{Sample, Tolerance, compare, sample_dirs},
+    onnx::{
+        proto::{
+            AttributeProto, DimensionKind, DimensionProto, NodeProto, TensorProto, TensorShapeProto,
+            TypeKind, attribute, element,
+        },
+        sample::{file, graph, node},
+    },
 };
-use crate::onnx::sample::{file, graph, node};
-use crate::{CowTensor, Data, Executor, Format, Limits, Model, Options, Tensor};
 
 /// Single rows, parts of a block, and several tiles with each kind of remainder.
 const BATCHES: [usize; 7] = [1, 2, 3, 4, 17, 66, 261];

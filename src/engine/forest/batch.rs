@@ -3,14 +3,16 @@
 
 use smallvec::SmallVec;
 
-use super::compile::Flat;
-use super::descend::{descend, descend_eights, descend_tile};
-use super::ensemble::Aggregate;
-use super::fold::{self, Fold};
-use super::layout::Index;
-use super::leaves::Leaves;
-use super::scalar::Scalar;
-use super::{Forest, LANES, TILE, Trees};
+use super::{
+    Forest, LANES, TILE, Trees,
+    compile::Flat,
+    descend::{descend, descend_eights, descend_tile},
+    ensemble::Aggregate,
+    fold::{self, Fold},
+    layout::Index,
+    leaves::Leaves,
+    scalar::Scalar,
+};
 use crate::{scratch, simd::vectorized};
 
 /// Fewer rows are evaluated one by one.

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 
-use super::TILE;
-use super::compile::Root;
-use super::layout::{Cell, Index, index};
-use super::scalar::Scalar;
+use super::{
+    TILE,
+    compile::Root,
+    layout::{Cell, Index, index},
+    scalar::Scalar,
+};
 
 /// A virtual register: one byte for each row of a tile.
 type Register = [u8; TILE];

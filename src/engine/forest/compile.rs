@@ -1,14 +1,17 @@
 //! Compiles an [`Ensemble`] to a [`Forest`]: validation, lowering and layout.
 
-use super::LANES;
-use super::binned::Binned;
-use super::ensemble::{Aggregate, Ensemble, Limits, Node, Tree};
-use super::layout::{Cell, Index, Slots, append};
-use super::leaves::{Leaves, LeavesBuilder};
-use super::lower::Lowered;
-use super::quickscorer::SmallTrees;
-use super::scalar::Scalar;
 use embergrid_types::{Error, Result, cold_sort_by_key};
+
+use super::{
+    LANES,
+    binned::Binned,
+    ensemble::{Aggregate, Ensemble, Limits, Node, Tree},
+    layout::{Cell, Index, Slots, append},
+    leaves::{Leaves, LeavesBuilder},
+    lower::Lowered,
+    quickscorer::SmallTrees,
+    scalar::Scalar,
+};
 
 /// The compiled trees, with indices of type `I`.
 #[derive(Clone, Debug)]

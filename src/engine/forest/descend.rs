@@ -1,10 +1,12 @@
 //! Branchless tree traversal, interleaving several rows or trees.
 
-use super::LANES;
-use super::compile::Root;
-use super::layout::{Cell, Index, index};
-use super::quickscorer::ROWS;
-use super::scalar::Scalar;
+use super::{
+    LANES,
+    compile::Root,
+    layout::{Cell, Index, index},
+    quickscorer::ROWS,
+    scalar::Scalar,
+};
 
 /// The steps before the first check for finished descents, and between later checks. Few leaves of a deep
 /// tree are at its full depth.

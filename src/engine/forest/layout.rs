@@ -5,13 +5,15 @@
 //! input, not even NaN, moves a row off a leaf. Splits that send NaN left read a separate slot, in which NaN
 //! is replaced by that constant.
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, hash_map::Entry};
 
-use super::batch::Strides;
-use super::lower::{Lean, Lowered};
-use super::scalar::Scalar;
 use embergrid_types::cold_sort_by_key;
+
+use super::{
+    batch::Strides,
+    lower::{Lean, Lowered},
+    scalar::Scalar,
+};
 
 /// A node: 8 bytes with `f32` and `u16`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 
-use super::TILE;
-use super::batch::Strides;
-use super::ensemble::{Aggregate, Ensemble, Node, Tree, Weight};
-use super::fold::Fold;
-use super::lower;
-use super::scalar::Scalar;
+use super::{
+    TILE,
+    batch::Strides,
+    ensemble::{Aggregate, Ensemble, Node, Tree, Weight},
+    fold::Fold,
+    lower,
+    scalar::Scalar,
+};
 use crate::simd::vectorized;
 
 /// The number of weights that are added as one SIMD vector.

@@ -9,13 +9,15 @@
 //! Set membership becomes a balanced binary search over the set's edges. Its depth is logarithmic in their
 //! number, and all its branches share the split's two children.
 
-use std::borrow::Cow;
-use std::collections::HashMap;
+use std::{borrow::Cow, collections::HashMap};
 
-use super::chains;
-use super::ensemble::{Mode, Node, Set, Tree, Weight};
-use super::scalar::Scalar;
 use embergrid_types::{Error, Result};
+
+use super::{
+    chains,
+    ensemble::{Mode, Node, Set, Tree, Weight},
+    scalar::Scalar,
+};
 
 /// A node after lowering; `left` and `right` are indices into [`Lowered::nodes`].
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -19,13 +19,12 @@ mod scalar;
 #[cfg(test)]
 mod tests;
 
-pub use ensemble::{Aggregate, Ensemble, Limits, Mode, Node, Set, Tree, Weight};
-pub use scalar::Scalar;
-
 use batch::{Batch, Strides};
 use compile::Flat;
 use embergrid_types::{Error, Result};
+pub use ensemble::{Aggregate, Ensemble, Limits, Mode, Node, Set, Tree, Weight};
 use layout::Slots;
+pub use scalar::Scalar;
 
 /// The number of descents that are interleaved to hide latency.
 const LANES: usize = 8;

@@ -1,8 +1,6 @@
 //! Tests of the compiled forest against a naive evaluation of the ensemble.
 
-use proptest::collection::vec;
-use proptest::prelude::*;
-use proptest::sample::select;
+use proptest::{collection::vec, prelude::*, sample::select};
 
 use super::*;
 

@@ -1,7 +1,8 @@
 //! Comparison of tensors, with a tolerance for floats.
 
-use super::super::{Data, Tensor, tensor::each_data};
 use embergrid_types::{Error, ErrorDetail, shown_name};
+
+use super::super::{Data, Tensor, tensor::each_data};
 
 /// The tolerance for floats: `|given - expected| <= atol + rtol * |expected|`.
 #[derive(Clone, Copy, Debug, PartialEq)]

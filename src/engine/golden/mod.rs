@@ -14,7 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use compare::{Tolerance, compare};
+use embergrid_types as types;
 use prost::Message;
+pub use verify::{Case, ReadModel, Report, Verdict, verify, verify_dirs, verify_dirs_with};
 
 use super::{
     DType, Data, Error, Labels, Limits, Model, Port, Tensor,
@@ -25,10 +28,6 @@ use super::{
         scan_sequence, scan_tensor, tensor,
     },
 };
-use embergrid_types as types;
-
-pub use compare::{Tolerance, compare};
-pub use verify::{Case, ReadModel, Report, Verdict, verify, verify_dirs, verify_dirs_with};
 
 /// One sample: tensors in the order of the model's ports.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use embergrid_types as types;
 use serde::Serialize;
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     Sample, Tolerance, compare, sample_dirs,
 };
 use crate::read_model;
-use embergrid_types as types;
 
 /// The outcome of verifying a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -15,12 +15,12 @@ use std::{
     sync::Arc,
 };
 
-use super::{DType, Dim, Labels, Port, Tensor, forest::Ensemble, operators::Link};
-
 pub(super) use body::Body;
 pub use missing::Missing;
 pub(super) use sort::sort;
 pub(super) use types::infer;
+
+use super::{DType, Dim, Labels, Port, Tensor, forest::Ensemble, operators::Link};
 
 /// A value that flows along the graph's edges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -4,10 +4,10 @@
 //! The line may also have `null` for every other column, which makes the assignment explicit. LightGBM never
 //! writes that form; our Python package does.
 
+use embergrid_types::{Categories, CategoryValues};
 use serde_json::Value;
 
 use super::{super::Error, placement, text::Entry};
-use embergrid_types::{Categories, CategoryValues};
 
 const KEY: &[u8] = b"pandas_categorical:";
 

@@ -16,14 +16,15 @@ mod tests;
 mod text;
 mod tree;
 
+use embergrid_types::Categories;
+use objective::Objective;
+use text::{Block, Lines};
+
 use super::{
     DType, Decoded, Error, Format, Limits,
     boosted::Boosted,
     forest::{self, Aggregate, Ensemble},
 };
-use embergrid_types::Categories;
-use objective::Objective;
-use text::{Block, Lines};
 
 /// The supported format versions, which are equivalent. LightGBM 2.3 to 3 writes `v3`, and LightGBM 4 writes
 /// `v4`.

@@ -5,6 +5,7 @@
 
 use std::{collections::HashSet, fmt};
 
+use embergrid_types as types;
 use prost::Message;
 
 use super::{
@@ -18,7 +19,6 @@ use super::{
     unreadable,
 };
 use crate::{Dim, Error, Limits, foreign};
-use embergrid_types as types;
 
 const PREFIX: &str = "embergrid/";
 

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_types as types;
 use prost::Message;
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     scan::scan,
 };
 use crate::{Error, Limits, golden::read_file};
-use embergrid_types as types;
 
 /// Reads the model file at `path`, and makes it self-contained. An ONNX file with external initializers keeps
 /// only the fields that the engine reads; any other file is returned as it is.

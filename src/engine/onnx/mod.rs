@@ -14,13 +14,12 @@ mod tensor;
 #[cfg(test)]
 mod tests;
 
-use prost::Message;
-
-use super::{Error, Format, Limits, graph::Graph, processing};
-
 pub use external::{file_within, read_model};
+use prost::Message;
 pub(super) use scan::{scan_sequence, scan_tensor};
 pub(super) use tensor::{byte_strings, dtype, element_name, raw, tensor};
+
+use super::{Error, Format, Limits, graph::Graph, processing};
 
 /// Reads an ONNX model and builds its graph: sorted, names resolved, types not yet inferred.
 pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {

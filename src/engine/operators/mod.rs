@@ -70,12 +70,6 @@ mod weight_cache;
 #[cfg(feature = "media")]
 mod windows;
 
-use super::{
-    DType,
-    columnar::Form,
-    plan::{Kernel, Reason},
-};
-
 pub(super) use broadcast::{broadcast, row_major, strides};
 pub(super) use cast::{of_f64, to_f64};
 pub(super) use constants::held;
@@ -95,6 +89,12 @@ use table::Operator;
 pub(super) use trees::{TREES, bounds};
 pub(super) use unary::Loops;
 pub(super) use weight_cache::WeightCache;
+
+use super::{
+    DType,
+    columnar::Form,
+    plan::{Kernel, Reason},
+};
 
 /// The domain of the engine's internal operators. It is not an identifier, so no model file names it.
 pub(super) const OWN: &str = " ";

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use embergrid_types::sorted_indices;
+
 use super::{
     super::{
         DType, Data, Tensor, TensorView, budget,
@@ -15,7 +17,6 @@ use super::{
     number::Number,
     pick::walked,
 };
-use embergrid_types::sorted_indices;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fold {

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use embergrid_types::sorted_indices;
+
 use super::{
     super::{
         DType, Tensor, budget,
@@ -11,7 +13,6 @@ use super::{
     Refusal, Spec, axis,
     pick::{around, pick},
 };
-use embergrid_types::sorted_indices;
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::I64, DType::I64, DType::I64])

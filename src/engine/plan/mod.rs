@@ -7,13 +7,13 @@ mod operands;
 mod run;
 mod slot;
 
-use super::Limits;
-
 pub(super) use build::{build, routine};
 pub(super) use kernel::{Args, BurnCall, Constant, Kernel, Source};
 pub(super) use operands::Operands;
 pub(super) use run::evaluate;
 pub(super) use slot::{Output, Reason, Slot};
+
+use super::Limits;
 
 /// The implementation that ran a step of a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Heads: the steps that turn an output of a graph into an embedding or into probabilities.
 
+use embergrid_types::{Error, Result};
+
 use super::{CONFIDENCE, EMBEDDING, LABEL, PROBABILITIES};
 use crate::{
     Dim,
@@ -8,7 +10,6 @@ use crate::{
         proto::{TensorProto, element},
     },
 };
-use embergrid_types::{Error, Result};
 
 /// The replacement of an output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Puts an image decoder before a graph.
 
+use embergrid_types::{Error, Result};
+
 use super::{DECODE_IMAGE, DOMAIN, IMAGE, rows};
 use crate::{
     Dim,
@@ -8,7 +10,6 @@ use crate::{
         proto::{AttributeProto, element},
     },
 };
-use embergrid_types::{Error, Result};
 
 /// The largest side that an image is resized to, in pixels.
 const MAX_SIZE: usize = 4_096;

@@ -10,14 +10,15 @@ mod image;
 mod load;
 mod text;
 
+use embergrid_types::{Error, Result};
+pub(crate) use load::{examples, type_images};
+
 pub use self::{
     head::{Head, Pooling},
     image::{CropRounding, Image, Interpolation, Resize},
     text::Text,
 };
 use crate::{Dim, Limits, budget::Budget, onnx::edit::Editor};
-use embergrid_types::{Error, Result};
-pub(crate) use load::{examples, type_images};
 
 /// The input of texts: `str [rows, 1]`, or `[rows, 2]` for pairs.
 pub const TEXT: &str = "text";

@@ -2,6 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use embergrid_types::{Error, Result};
+
 use super::{DOMAIN, MAX_TOKENS, TEXT, TOKENIZE, rows};
 use crate::{
     Dim,
@@ -10,7 +12,6 @@ use crate::{
         proto::{GraphProto, element},
     },
 };
-use embergrid_types::{Error, Result};
 
 /// The inputs that the operator's outputs fill, in order. Only the first is required.
 const INPUTS: [&str; 3] = ["input_ids", "attention_mask", "token_type_ids"];

@@ -1,7 +1,8 @@
 //! The data frame categories that a model's category codes stand for: `CatContainer` in XGBoost's source.
 
-use super::{super::Error, document::Encoding};
 use embergrid_types::{Categories, CategoryValues, TruncatedText};
+
+use super::{super::Error, document::Encoding};
 
 /// The categories of each column, if it has any.
 pub(super) fn read(encodings: Vec<Encoding>, columns: usize) -> Result<Vec<Option<Categories>>, Error> {

@@ -3,6 +3,7 @@
 
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 
+use embergrid_types::NodeId;
 use quinn::Connection;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
@@ -18,7 +19,6 @@ use crate::{
     identity::{ANY_NODE, peer_certificate},
     shared::Shared,
 };
-use embergrid_types::NodeId;
 
 /// A handshake is aborted once so many have begun after it. Silent strangers thus hold few sockets, and delay
 /// no node.

@@ -2,6 +2,7 @@
 
 use std::{future::poll_fn, io, sync::Arc, time::Duration};
 
+use embergrid_types::Backoff;
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::{
@@ -19,7 +20,6 @@ use crate::{
     refusal::{Reason, Refusal},
     telemetry::LaneMetrics,
 };
-use embergrid_types::Backoff;
 
 /// The longest delay before a slot is dialled again. Only a connection that has lasted as long resets the
 /// backoff: a path that drops large packets would otherwise stall writes again and again.

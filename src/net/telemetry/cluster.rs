@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use embergrid_types::NodeId;
+
 use super::{
     backups::{BackupState, Backups},
     family::Family,
@@ -9,7 +11,6 @@ use super::{
     series::Gauge,
     verifications::{VerificationState, Verifications},
 };
-use embergrid_types::NodeId;
 
 /// The state of the cluster as one node sees it at one moment.
 #[derive(Clone, Debug)]

@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
+use embergrid_types::{Class, MapId, Result};
+
 use super::{
     bindings::{BindingMetrics, Bindings},
     capacity::Capacity,
@@ -19,7 +21,6 @@ use super::{
     series::{self, Counter, Gauge},
     traffic::{Traffic, TrafficCounters},
 };
-use embergrid_types::{Class, MapId, Result};
 
 /// The outcome of an operation or a score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,8 +325,9 @@ fn write_process(out: &mut String) -> fmt::Result {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_types::NodeId;
+
+    use super::*;
 
     #[test]
     fn every_outcome_stands_at_its_index() {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use embergrid_types::MapId;
 use parking_lot::RwLock;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     series::{Counter, DURATION, Histogram},
     tally::Kind,
 };
-use embergrid_types::MapId;
 
 /// The id and the name of an operation's map; none if the map does not exist.
 pub type MapLabel<'a> = Option<(MapId, &'a str)>;

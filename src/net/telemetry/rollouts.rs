@@ -3,8 +3,9 @@
 
 use std::fmt;
 
-use super::{family::Family, series::Gauge};
 use embergrid_types::Timestamp;
+
+use super::{family::Family, series::Gauge};
 
 /// The rollouts of one binding.
 #[derive(Clone, Copy, Debug)]

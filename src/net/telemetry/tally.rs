@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use embergrid_types::Class;
+
 use super::{
     metrics::{Metrics, Outcome},
     operations::{MapLabel, OperationSeries, SeriesKey},
     series::DURATION,
     traffic::TrafficCounters,
 };
-use embergrid_types::Class;
 
 /// The most pairs of map and kind that a tally holds. It searches them linearly.
 const MAX_TALLIES: usize = 16;
@@ -137,8 +138,9 @@ fn nonzero(counts: &[u64]) -> impl Iterator<Item = (usize, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_types::MapId;
+
+    use super::*;
 
     #[test]
     fn a_flush_hands_over_once() {

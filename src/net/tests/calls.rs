@@ -1,11 +1,11 @@
 use std::sync::Arc;
 
+use embergrid_types::{Class, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::*;
 use crate::{Call, Peer};
-use embergrid_types::{Class, Error, Result};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Repeat {

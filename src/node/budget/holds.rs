@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Owner, Tenant};
+use embergrid_catalog::supervisor::MemoryOwner;
+
+use super::Tenant;
 
 /// A client that has held the same memory for more sweeps, a second apart, counts as stalled.
 pub(super) const STALL_SWEEPS: u64 = 30;
@@ -30,12 +32,12 @@ struct Hold {
 
 impl Hold {
     /// An unread answer may also keep the pages of its query.
-    fn keeps(&self, owner: Owner, tenant: Tenant) -> bool {
+    fn keeps(&self, owner: MemoryOwner, tenant: Tenant) -> bool {
         self.tenant == tenant
             && if self.unsent > 0 {
-                matches!(owner, Owner::Answers | Owner::Queries)
+                matches!(owner, MemoryOwner::Answers | MemoryOwner::Queries)
             } else {
-                owner == Owner::Requests
+                owner == MemoryOwner::Requests
             }
     }
 }
@@ -55,7 +57,7 @@ impl Holds {
     }
 
     /// Advances the time, and evicts the stalled holds that keep memory of these owners and tenants.
-    pub(super) fn sweep(&mut self, contended: &[(Owner, Tenant)]) -> Vec<Disconnect> {
+    pub(super) fn sweep(&mut self, contended: &[(MemoryOwner, Tenant)]) -> Vec<Disconnect> {
         self.sweeps += 1;
         let stalled = self.by_id.iter().take_while(|(_, hold)| self.sweeps - hold.since_sweep > STALL_SWEEPS);
         let ids: Vec<u64> = stalled

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_catalog::supervisor::{BytesByOwner, MemoryOwner};
+use embergrid_core::partition::{KeyAdmission, KeyLimit};
+use embergrid_types::{Error, KeyUser};
+
 use super::{
-    Owner, Tenant,
+    Tenant,
     shares::{Share, remedy},
-};
-use embergrid_base::types::{Error, KeyUser};
-use embergrid_core::{
-    catalog::supervisor::BytesByOwner,
-    partition::{KeyAdmission, KeyLimit},
 };
 
 /// The bytes that each owner and tenant holds.
@@ -18,7 +17,7 @@ pub(super) struct Ledger {
     limit: usize,
     /// The part of the rows that caches can evict.
     pub(super) evictable: usize,
-    accounts: [Account; Owner::ALL.len()],
+    accounts: [Account; MemoryOwner::ALL.len()],
 }
 
 #[derive(Debug)]
@@ -39,50 +38,50 @@ impl Ledger {
             tenants: BTreeMap::new(),
             is_contended: false,
         };
-        Ledger { limit, evictable: 0, accounts: Owner::ALL.map(account) }
+        Ledger { limit, evictable: 0, accounts: MemoryOwner::ALL.map(account) }
     }
 
-    pub(super) fn share(&self, owner: Owner) -> Share {
+    pub(super) fn share(&self, owner: MemoryOwner) -> Share {
         self.accounts[owner as usize].share
     }
 
-    pub(super) fn held(&self, owner: Owner) -> usize {
+    pub(super) fn held(&self, owner: MemoryOwner) -> usize {
         self.accounts[owner as usize].held
     }
 
-    pub(super) fn held_by_others(&self, owner: Owner) -> usize {
+    pub(super) fn held_by_others(&self, owner: MemoryOwner) -> usize {
         self.accounts.iter().map(|account| account.held).sum::<usize>() - self.held(owner)
     }
 
     pub(super) fn by_owner(&self) -> BytesByOwner {
-        BytesByOwner(Owner::ALL.map(|owner| self.held(owner) as u64))
+        BytesByOwner(MemoryOwner::ALL.map(|owner| self.held(owner) as u64))
     }
 
     /// The bytes that the owner may hold now. It leaves as much free as it takes, which keeps memory for
     /// rows.
-    pub(super) fn capacity(&self, owner: Owner) -> usize {
+    pub(super) fn capacity(&self, owner: MemoryOwner) -> usize {
         // Caches evict for each key that is added. They are too slow for the other owners, which allocate in
         // bursts.
-        self.capacity_without(owner, if owner == Owner::IdempotencyKeys { self.evictable } else { 0 })
+        self.capacity_without(owner, if owner == MemoryOwner::IdempotencyKeys { self.evictable } else { 0 })
     }
 
     /// The capacity after other owners have freed `freed` bytes.
-    fn capacity_without(&self, owner: Owner, freed: usize) -> usize {
+    fn capacity_without(&self, owner: MemoryOwner, freed: usize) -> usize {
         let Share { floor, ceiling, .. } = self.share(owner);
         (self.limit.saturating_sub(self.held_by_others(owner).saturating_sub(freed)) / 2)
             .clamp(floor, ceiling)
     }
 
     /// The largest reservation that succeeds once the running calls have ended.
-    fn attainable(&self, owner: Owner) -> usize {
-        const OF_CALLS: [Owner; 7] = [
-            Owner::Calls,
-            Owner::Requests,
-            Owner::Answers,
-            Owner::Queries,
-            Owner::Subscriptions,
-            Owner::Events,
-            Owner::Processors,
+    fn attainable(&self, owner: MemoryOwner) -> usize {
+        const OF_CALLS: [MemoryOwner; 7] = [
+            MemoryOwner::Calls,
+            MemoryOwner::Requests,
+            MemoryOwner::Answers,
+            MemoryOwner::Queries,
+            MemoryOwner::Subscriptions,
+            MemoryOwner::Events,
+            MemoryOwner::Processors,
         ];
         let freed = OF_CALLS.into_iter().filter(|other| *other != owner).map(|other| self.held(other)).sum();
         let kept = if OF_CALLS.contains(&owner) { 0 } else { self.held(owner) };
@@ -90,8 +89,8 @@ impl Ledger {
     }
 
     pub(super) fn key_limit(&self) -> KeyLimit {
-        let Account { share, held, tenants, .. } = &self.accounts[Owner::IdempotencyKeys as usize];
-        let admission = match self.capacity(Owner::IdempotencyKeys) {
+        let Account { share, held, tenants, .. } = &self.accounts[MemoryOwner::IdempotencyKeys as usize];
+        let admission = match self.capacity(MemoryOwner::IdempotencyKeys) {
             capacity if *held >= capacity + share.ceiling / 4 => KeyAdmission::Closed,
             capacity if *held >= capacity => KeyAdmission::Replacing,
             capacity if *held >= capacity / 4 * 3 => KeyAdmission::Numbered,
@@ -103,7 +102,7 @@ impl Ledger {
     }
 
     /// Whether a tenant may take `bytes` more.
-    pub(super) fn admits(&self, owner: Owner, tenant: Tenant, bytes: usize) -> bool {
+    pub(super) fn admits(&self, owner: MemoryOwner, tenant: Tenant, bytes: usize) -> bool {
         let Account { share, held, tenants, .. } = &self.accounts[owner as usize];
         let own = tenants.get(&tenant).unwrap_or(&0).saturating_add(bytes);
         let total = held.saturating_add(bytes);
@@ -115,7 +114,7 @@ impl Ledger {
     /// Records the refusal of a reservation that would have had `bytes` in all. The error is `invalid` if no
     /// retry can succeed.
     #[cold]
-    pub(super) fn refuse(&mut self, owner: Owner, bytes: usize) -> Error {
+    pub(super) fn refuse(&mut self, owner: MemoryOwner, bytes: usize) -> Error {
         let name = owner.name();
         let largest = self.by_owner().describe_largest();
         let size = |bytes: usize| match bytes {
@@ -139,7 +138,7 @@ impl Ledger {
     }
 
     /// Changes the size of one of a tenant's reservations.
-    pub(super) fn resize(&mut self, owner: Owner, tenant: Tenant, before: usize, after: usize) {
+    pub(super) fn resize(&mut self, owner: MemoryOwner, tenant: Tenant, before: usize, after: usize) {
         let Account { held, tenants, .. } = &mut self.accounts[owner as usize];
         let own = tenants.entry(tenant).or_default();
         (*held, *own) = (*held - before + after, *own - before + after);
@@ -149,14 +148,14 @@ impl Ledger {
     }
 
     /// Sets the size of an owner that has no reservations.
-    pub(super) fn set(&mut self, owner: Owner, bytes: usize) {
+    pub(super) fn set(&mut self, owner: MemoryOwner, bytes: usize) {
         self.resize(owner, Tenant::ANONYMOUS, self.held(owner), bytes);
     }
 
     /// The tenants that hold memory which has been refused to a request since the last call.
-    pub(super) fn take_contended(&mut self) -> Vec<(Owner, Tenant)> {
+    pub(super) fn take_contended(&mut self) -> Vec<(MemoryOwner, Tenant)> {
         let mut tenants = Vec::new();
-        for (owner, account) in Owner::ALL.into_iter().zip(&mut self.accounts) {
+        for (owner, account) in MemoryOwner::ALL.into_iter().zip(&mut self.accounts) {
             if std::mem::take(&mut account.is_contended) {
                 tenants.extend(account.tenants.keys().map(|tenant| (owner, *tenant)));
             }

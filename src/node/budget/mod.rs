@@ -1,6 +1,6 @@
 //! The memory budget of a node, by owner and tenant. Nothing is allocated here, and nothing waits.
 //!
-//! Code that allocates for a client first grows a [`Reservation`], which fails if the [`Owner`] has used up
+//! Code that allocates for a client first grows a [`Reservation`], which fails if the [`MemoryOwner`] has used up
 //! its share (`shares.rs`). Rows, queued events, definitions and loaded models count themselves, and
 //! [report](Budget::report) their size. An encoded answer cannot be refused, because its write has taken
 //! effect: if those exceed their share, the clients that do not read them are disconnected (`holds.rs`).
@@ -21,17 +21,13 @@ use std::{
     },
 };
 
+use embergrid_catalog::supervisor::{BytesByOwner, MemoryOwner};
+use embergrid_core::partition::{KeyLimit, LookupMemory, MemoryPermit};
+use embergrid_types::{KeyUser, Result};
 use parking_lot::Mutex;
 
 pub use self::{holds::Disconnect, reservation::Reservation};
-pub use embergrid_core::catalog::supervisor::MemoryOwner as Owner;
-
 use self::{holds::Holds, ledger::Ledger};
-use embergrid_base::types::{KeyUser, Result};
-use embergrid_core::{
-    catalog::supervisor::BytesByOwner,
-    partition::{KeyLimit, LookupMemory, MemoryPermit},
-};
 
 /// The bytes of each request and answer that do not count. Rows of the usual size always pass, and take no
 /// lock.
@@ -83,26 +79,26 @@ impl Budget {
     }
 
     /// An empty reservation.
-    pub fn reservation(&self, owner: Owner, tenant: Tenant) -> Reservation {
+    pub fn reservation(&self, owner: MemoryOwner, tenant: Tenant) -> Reservation {
         Reservation::new(self.clone(), owner, tenant)
     }
 
     /// A reservation of `bytes`. It fails as [`Reservation::take`] does.
-    pub fn reserve(&self, owner: Owner, tenant: Tenant, bytes: usize) -> Result<Reservation> {
+    pub fn reserve(&self, owner: MemoryOwner, tenant: Tenant, bytes: usize) -> Result<Reservation> {
         let reservation = self.reservation(owner, tenant);
         reservation.take(bytes).map(|()| reservation)
     }
 
     /// Fails if a reservation of `bytes` would. It is for memory that is counted elsewhere once it is
     /// allocated.
-    pub fn check(&self, owner: Owner, tenant: Tenant, bytes: usize) -> Result<()> {
+    pub fn check(&self, owner: MemoryOwner, tenant: Tenant, bytes: usize) -> Result<()> {
         let ledger = &mut self.0.state.lock().ledger;
         if ledger.admits(owner, tenant, bytes) { Ok(()) } else { Err(ledger.refuse(owner, bytes)) }
     }
 
     /// Reserves memory for something that the cluster has accepted before. Only the ceiling of the share
     /// bounds it, so that it succeeds on a node that has filled up since.
-    pub fn reserve_accepted(&self, owner: Owner, tenant: Tenant, bytes: usize) -> Result<Reservation> {
+    pub fn reserve_accepted(&self, owner: MemoryOwner, tenant: Tenant, bytes: usize) -> Result<Reservation> {
         let mut reservation = self.reservation(owner, tenant);
         reservation.set(bytes);
         if self.held(owner) <= self.ceiling(owner) {
@@ -115,12 +111,12 @@ impl Budget {
     /// Counts an encoded answer until it is sent. If it does not fit, clients are disconnected to free
     /// memory, maybe its own.
     pub fn hold_answer(&self, tenant: Tenant, bytes: usize, disconnect: Disconnect) -> Reservation {
-        let mut reservation = self.reservation(Owner::Answers, tenant);
+        let mut reservation = self.reservation(MemoryOwner::Answers, tenant);
         reservation.set(bytes);
         let evicted = {
             let State { ledger, holds } = &mut *self.0.state.lock();
             reservation.hold = Some(holds.insert(tenant, bytes, disconnect));
-            holds.shed(ledger.capacity(Owner::Answers))
+            holds.shed(ledger.capacity(MemoryOwner::Answers))
         };
         self.evict(&evicted);
         reservation
@@ -134,17 +130,17 @@ impl Budget {
     }
 
     /// The bytes that an owner holds.
-    pub(crate) fn held(&self, owner: Owner) -> usize {
+    pub(crate) fn held(&self, owner: MemoryOwner) -> usize {
         self.0.state.lock().ledger.held(owner)
     }
 
     /// The most that an owner may ever hold.
-    pub fn ceiling(&self, owner: Owner) -> usize {
+    pub fn ceiling(&self, owner: MemoryOwner) -> usize {
         self.0.state.lock().ledger.share(owner).ceiling
     }
 
     /// The bytes that an owner may hold even on a full node.
-    pub fn floor(&self, owner: Owner) -> usize {
+    pub fn floor(&self, owner: MemoryOwner) -> usize {
         self.0.state.lock().ledger.share(owner).floor
     }
 
@@ -154,7 +150,7 @@ impl Budget {
     }
 
     /// Sets the size of an owner that counts itself, and has no reservations.
-    pub fn report(&self, owner: Owner, bytes: usize) {
+    pub fn report(&self, owner: MemoryOwner, bytes: usize) {
         self.0.state.lock().ledger.set(owner, bytes);
     }
 
@@ -163,11 +159,11 @@ impl Budget {
         self.0.state.lock().ledger.evictable = bytes;
     }
 
-    /// Takes the measured memory of the process, of which [`Owner::Other`] gets what no owner explains.
+    /// Takes the measured memory of the process, of which [`MemoryOwner::Other`] gets what no owner explains.
     /// Returns all owners.
     pub(crate) fn reconcile(&self, used: usize) -> BytesByOwner {
         let ledger = &mut self.0.state.lock().ledger;
-        ledger.set(Owner::Other, used.saturating_sub(ledger.held_by_others(Owner::Other)));
+        ledger.set(MemoryOwner::Other, used.saturating_sub(ledger.held_by_others(MemoryOwner::Other)));
         ledger.by_owner()
     }
 
@@ -195,7 +191,7 @@ impl Budget {
 impl LookupMemory for Budget {
     fn try_reserve(&self, bytes: usize) -> Option<MemoryPermit> {
         // A partition does not know the user of a write.
-        let reservation = self.reserve(Owner::Requests, Tenant::ANONYMOUS, bytes).ok()?;
+        let reservation = self.reserve(MemoryOwner::Requests, Tenant::ANONYMOUS, bytes).ok()?;
         Some(Box::new(reservation))
     }
 }

@@ -5,8 +5,10 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use super::{Budget, Disconnect, Owner, Tenant};
-use embergrid_base::types::Result;
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_types::Result;
+
+use super::{Budget, Disconnect, Tenant};
 
 /// The most that a reservation takes ahead of its use, so that a batch does not lock the budget for each row.
 const MAX_AHEAD_BYTES: usize = 64 << 10;
@@ -15,7 +17,7 @@ const MAX_AHEAD_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Reservation {
     budget: Budget,
-    owner: Owner,
+    owner: MemoryOwner,
     /// Unset while it is anonymous and empty.
     tenant: OnceLock<Tenant>,
     /// The bytes that were asked for.
@@ -29,7 +31,7 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    pub(super) fn new(budget: Budget, owner: Owner, tenant: Tenant) -> Self {
+    pub(super) fn new(budget: Budget, owner: MemoryOwner, tenant: Tenant) -> Self {
         let tenant = if tenant == Tenant::ANONYMOUS { OnceLock::new() } else { tenant.into() };
         Reservation { budget, owner, tenant, used: 0.into(), charged: 0.into(), allowance: 0, hold: None }
     }

@@ -1,6 +1,6 @@
 //! The table of shares: how much of the memory limit each owner may take.
 
-use super::Owner;
+use embergrid_catalog::supervisor::MemoryOwner;
 
 const MIB: usize = 1 << 20;
 /// The smallest share. It holds the copies of a row of the largest size.
@@ -20,21 +20,21 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub(super) fn of(owner: Owner, limit: usize, receive_bytes: usize) -> Self {
+    pub(super) fn of(owner: MemoryOwner, limit: usize, receive_bytes: usize) -> Self {
         let part = |divisor: usize| (limit / divisor).max(MIN_BYTES);
         let fixed = |bytes| Share::between(bytes, bytes);
         match owner {
-            Owner::Rows | Owner::Other => fixed(limit),
-            Owner::IdempotencyKeys => Share::between(part(32), part(4)),
-            Owner::Requests => Share::between(part(8).min(receive_bytes), part(4).min(receive_bytes)),
-            Owner::Calls | Owner::Answers => Share::between(part(16), part(8)),
-            Owner::Queries => Share::between(part(32), part(2)),
-            Owner::Subscriptions => Share::between(part(16), part(4)),
-            Owner::Definitions => fixed(part(4)),
-            Owner::Events => fixed((limit / 16).min(128 * MIB)),
-            Owner::Models => fixed(part(2)),
-            Owner::Modules => Share::between(part(32), part(8)),
-            Owner::Processors => {
+            MemoryOwner::Rows | MemoryOwner::Other => fixed(limit),
+            MemoryOwner::IdempotencyKeys => Share::between(part(32), part(4)),
+            MemoryOwner::Requests => Share::between(part(8).min(receive_bytes), part(4).min(receive_bytes)),
+            MemoryOwner::Calls | MemoryOwner::Answers => Share::between(part(16), part(8)),
+            MemoryOwner::Queries => Share::between(part(32), part(2)),
+            MemoryOwner::Subscriptions => Share::between(part(16), part(4)),
+            MemoryOwner::Definitions => fixed(part(4)),
+            MemoryOwner::Events => fixed((limit / 16).min(128 * MIB)),
+            MemoryOwner::Models => fixed(part(2)),
+            MemoryOwner::Modules => Share::between(part(32), part(8)),
+            MemoryOwner::Processors => {
                 // Half of the smallest share holds an instance of the largest size.
                 let bytes = part(8).clamp(40 * MIB, 512 * MIB);
                 Share { per_tenant: bytes / 2, spare: 0, ..fixed(bytes) }
@@ -48,25 +48,33 @@ impl Share {
 }
 
 /// The advice for a client that is refused memory of this owner.
-pub(super) fn remedy(owner: Owner) -> &'static str {
+pub(super) fn remedy(owner: MemoryOwner) -> &'static str {
     match owner {
-        Owner::Calls => "make fewer calls at once, close unused streams, or raise `node.memory_limit`",
-        Owner::Requests => "send less at a time, or raise `node.memory_limit` and `server.receive_bytes`",
-        Owner::Answers => "read the answers to earlier requests, or raise `node.memory_limit`",
-        Owner::Queries => {
+        MemoryOwner::Calls => "make fewer calls at once, close unused streams, or raise `node.memory_limit`",
+        MemoryOwner::Requests => {
+            "send less at a time, or raise `node.memory_limit` and `server.receive_bytes`"
+        }
+        MemoryOwner::Answers => "read the answers to earlier requests, or raise `node.memory_limit`",
+        MemoryOwner::Queries => {
             "narrow the query with WHERE, give ORDER BY a LIMIT, read or cancel earlier results, or raise `node.memory_limit`"
         }
-        Owner::Models => "remove versions of models (`embergrid model remove`), or raise `node.memory_limit`",
-        Owner::Modules => {
+        MemoryOwner::Models => {
+            "remove versions of models (`embergrid model remove`), or raise `node.memory_limit`"
+        }
+        MemoryOwner::Modules => {
             "deploy less code, remove versions of processors (`embergrid processor remove`), or raise `node.memory_limit`"
         }
-        Owner::Processors => {
+        MemoryOwner::Processors => {
             "allocate less in the processor, pass bytes as binary and not as an array, or raise `node.memory_limit`"
         }
-        Owner::Subscriptions => "close subscriptions, shorten their conditions, or raise `node.memory_limit`",
-        Owner::Definitions => {
+        MemoryOwner::Subscriptions => {
+            "close subscriptions, shorten their conditions, or raise `node.memory_limit`"
+        }
+        MemoryOwner::Definitions => {
             "drop maps, move long lists from expressions into lookups, or raise `node.memory_limit`"
         }
-        Owner::Rows | Owner::IdempotencyKeys | Owner::Events | Owner::Other => "raise `node.memory_limit`",
+        MemoryOwner::Rows | MemoryOwner::IdempotencyKeys | MemoryOwner::Events | MemoryOwner::Other => {
+            "raise `node.memory_limit`"
+        }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::Grid;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{Authority, Command};
+use embergrid_catalog::{Authority, Command};
 use embergrid_net::{Certified, generate_authority, issue};
+use embergrid_types::{Error, Result};
+
+use super::Grid;
 
 impl Grid {
     /// Returns the active CA. If there is none, creates it, unless another node does so first.

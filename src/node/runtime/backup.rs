@@ -7,15 +7,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::RowRef,
-    types::{Digest, Error, MapId, PartitionId, Result, Seq, cold_sort_by_key},
-};
+use embergrid_base::row::RowRef;
+use embergrid_catalog::{Catalog, Command};
 use embergrid_core::{
-    catalog::{Catalog, Command},
     partition::{JobWork, Part, Snapshot, View, Watermark, is_saved},
     store::Record,
 };
+use embergrid_types::{Digest, Error, MapId, PartitionId, Result, Seq, cold_sort_by_key};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_catalog::Blob;
+use embergrid_net::{Call, Net};
+use embergrid_types::{Digest, Result};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Grid;
-use embergrid_base::types::{Digest, Result};
-use embergrid_core::catalog::Blob;
-use embergrid_net::{Call, Net};
 
 /// The timeout for another node to fetch and store a blob.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);

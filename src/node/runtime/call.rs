@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_catalog::{Catalog, Node, NodeState};
+use embergrid_net::Call;
+use embergrid_types::{Error, NodeId, Result};
 use futures_util::future::{join, join_all};
 use tokio::sync::watch;
 
 use super::grid::Grid;
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::{Catalog, Node, NodeState};
-use embergrid_net::Call;
 
 /// The time for which a stopping node waits for operations that were forwarded to it.
 const FORWARDED_WITHIN: Duration = Duration::from_secs(2);
@@ -118,9 +118,10 @@ async fn cut_off(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId, me: N
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Command, Founding, Node};
+    use embergrid_types::Incarnation;
+
     use super::*;
-    use embergrid_base::types::Incarnation;
-    use embergrid_core::catalog::{Command, Founding, Node};
 
     #[tokio::test]
     async fn a_node_is_given_up_as_soon_as_the_cluster_has_given_it_up() {

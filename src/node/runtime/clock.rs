@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use embergrid_types::{Now, Timestamp};
 use rustix::time::{ClockId, clock_gettime};
-
-use embergrid_base::types::{Now, Timestamp};
 
 /// Reads the machine's clocks. Durations come from `CLOCK_BOOTTIME`, which counts the time that a machine or
 /// container was suspended: a lease must not survive a suspend (protocol rule 15).

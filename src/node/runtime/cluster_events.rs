@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Member, Node};
+use embergrid_catalog::{Catalog, Configuration, FormerHolder, Member, Node};
+use embergrid_types::NodeId;
 
 /// A change between two catalogs that matters to an operator.
 #[derive(Debug, PartialEq, Eq)]
@@ -159,10 +159,11 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Command, Founding};
+    use embergrid_types::Incarnation;
+
     use super::*;
     use crate::runtime::ReplicaCounts;
-    use embergrid_base::types::Incarnation;
-    use embergrid_core::catalog::{Command, Founding};
 
     fn node(id: u64) -> Node {
         Node {

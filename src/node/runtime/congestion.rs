@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use embergrid_types::SessionId;
 use tokio::sync::Notify;
 
 use super::{grid::Grid, shared::Shared};
-use embergrid_base::types::SessionId;
 
 /// The factor by which batches and queues may be longer while they delay no other client.
 const SOLE_CLIENT_SLACK: u64 = 4;

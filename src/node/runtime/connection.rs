@@ -5,6 +5,8 @@ use std::{
     task::{Context, Poll},
 };
 
+use embergrid_core::{partition::Request, worker::Input};
+use embergrid_types::PartitionId;
 use tokio::runtime::Handle;
 
 use super::{
@@ -12,8 +14,6 @@ use super::{
     grid::Grid,
     replies::{Outbox, Reply},
 };
-use embergrid_base::types::PartitionId;
-use embergrid_core::{partition::Request, worker::Input};
 
 /// Minimum number of writes for one worker that is worth the wake-up of another thread.
 const PARALLEL_SHARE: usize = 64;

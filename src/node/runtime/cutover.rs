@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use embergrid_catalog::Catalog;
+use embergrid_core::{partition::View, worker::Input};
+use embergrid_net::{Call, Net};
+use embergrid_types::{Backoff, CatalogVersion, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 use super::{DriftSubject, grid::Grid, models, processors, reference};
-use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
-use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
-use embergrid_net::{Call, Net};
 
 /// The delays before a failed cutover is retried.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));

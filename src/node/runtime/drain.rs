@@ -3,14 +3,12 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use embergrid_catalog::{Catalog, ClusterHealth, Command, Configuration, Durability, NodeState, Restart};
+use embergrid_types::{Error, Incarnation, NodeId, Result};
 use futures_util::future::BoxFuture;
 use tokio::time::{interval, sleep, timeout};
 
 use super::grid::Grid;
-use embergrid_base::types::{Error, Incarnation, NodeId, Result};
-use embergrid_core::catalog::{
-    Catalog, ClusterHealth, Command, Configuration, Durability, NodeState, Restart,
-};
 
 /// The interval of progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,20 +3,18 @@
 use std::{cell::LazyCell, sync::Arc};
 
 use bytes::Bytes;
-
-use super::grid::Grid;
-use crate::scoring::{Explainer, Models};
 use embergrid_api::report::explanation::{Explanation, ScoredBy};
-use embergrid_base::{
-    row::{Kind, RowRef, Schema},
-    types::{Error, Key, Result},
-};
+use embergrid_base::row::{Kind, RowRef, Schema};
+use embergrid_catalog::{Binding, Catalog, ModelVersion, OutputRole};
 use embergrid_core::{
     binding::{Compiled, OutputPlan, compile_to_explain, explained_column},
-    catalog::{Binding, Catalog, ModelVersion, OutputRole},
     partition::MapView,
     store::{Lineage, Record},
 };
+use embergrid_types::{Error, Key, Result};
+
+use super::grid::Grid;
+use crate::scoring::{Explainer, Models};
 
 /// A run starts no further row after this time, or once it has answered this many input elements.
 const RUN_US: u64 = 250_000;

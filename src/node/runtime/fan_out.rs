@@ -6,9 +6,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::retry_budget::RetryBudget;
-use embergrid_base::types::{Class, Error, NodeId, PartitionId, Result};
 use embergrid_core::worker::Primaries;
+use embergrid_types::{Class, Error, NodeId, PartitionId, Result};
+
+use super::retry_budget::RetryBudget;
 
 /// The unassigned partitions of one request.
 #[derive(Debug)]

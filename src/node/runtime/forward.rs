@@ -7,24 +7,22 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_base::row::Patch;
+use embergrid_catalog::Invocation;
+use embergrid_core::{
+    partition::{Op, Origin, Outcome, PutMode, Request, Ttl, View},
+    worker::{Forward, Primaries},
+};
+use embergrid_definitions::expr::Update;
+use embergrid_net::{Call, Net, Raw};
+use embergrid_types::{
+    CatalogVersion, Error, Fingerprint, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, Precedence,
+    RequestId, Result, RowVersion, Timestamp, Turn,
+};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{grid::Grid, threads::outcome};
-use embergrid_base::{
-    row::Patch,
-    types::{
-        CatalogVersion, Error, Fingerprint, Key, MapId, NodeId, Now, PartitionId, PlacementVersion,
-        Precedence, RequestId, Result, RowVersion, Timestamp, Turn,
-    },
-};
-use embergrid_core::{
-    catalog::Invocation,
-    expr::Update,
-    partition::{Op, Origin, Outcome, PutMode, Request, Ttl, View},
-    worker::{Forward, Primaries},
-};
-use embergrid_net::{Call, Net, Raw};
 
 /// The time for which the receiver waits to catch up with the placement.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);

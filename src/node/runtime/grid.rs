@@ -5,29 +5,26 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use tokio::sync::{oneshot, watch};
-
-use super::backup::OpenSnapshots;
-use super::{
-    cutover, deploy::Deploys, driver::Message, inference::InferenceQueue, options::Options,
-    sessions::Sessions, shared::Shared,
-};
-use crate::budget::Budget;
-use embergrid_base::{
-    topology::partition_of,
-    types::{
-        CatalogVersion, Class, Error, Key, MapId, NodeId, PartitionId, PlacementVersion, Result, Timestamp,
-    },
+use embergrid_base::topology::partition_of;
+use embergrid_catalog::{
+    Catalog, ClusterHealth, Command, Observations, Response, supervisor::MemoryUse, voters::is_majority,
 };
 use embergrid_control::Control;
 use embergrid_core::{
-    catalog::{
-        Catalog, ClusterHealth, Command, Observations, Response, supervisor::MemoryUse, voters::is_majority,
-    },
     partition::{Account, View},
     worker::{Primaries, RecentWrites},
 };
 use embergrid_net::{Net, telemetry::Metrics};
+use embergrid_types::{
+    CatalogVersion, Class, Error, Key, MapId, NodeId, PartitionId, PlacementVersion, Result, Timestamp,
+};
+use tokio::sync::{oneshot, watch};
+
+use super::{
+    backup::OpenSnapshots, cutover, deploy::Deploys, driver::Message, inference::InferenceQueue,
+    options::Options, sessions::Sessions, shared::Shared,
+};
+use crate::budget::Budget;
 
 /// The servers' handle to a node. Cheap to clone.
 #[derive(Clone)]

@@ -1,12 +1,10 @@
 //! Reports the incidents of enrichment and the backlog of the outboxes as metrics.
 
-use super::Grid;
-use embergrid_core::{
-    enrich::Incident,
-    expr::mask_literals,
-    partition::{Backlog, MapView},
-};
+use embergrid_core::partition::{Backlog, MapView};
+use embergrid_definitions::{enrich::Incident, expr::mask_literals};
 use embergrid_net::telemetry::{EnrichedMap, EnrichmentMetrics};
+
+use super::Grid;
 
 /// Counts an incident in the map of this name.
 pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident) {

@@ -6,6 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_catalog::ModelVersion;
+use embergrid_control::task_error;
+use embergrid_core::{
+    binding::{Compiled, ScoreValue, Scores},
+    filter::read_scanned,
+    query::Predictor,
+    store::Record,
+};
+use embergrid_engine::Tensor;
+use embergrid_types::{Error, KeyRef, Result};
 use tokio::{runtime::Handle, sync::Semaphore};
 
 use super::grid::Grid;
@@ -13,19 +24,6 @@ use crate::{
     sandbox::ScoreRequest,
     scoring::{Loaded, score_rows},
 };
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{Error, KeyRef, Result},
-};
-use embergrid_control::task_error;
-use embergrid_core::{
-    binding::{Compiled, ScoreValue, Scores},
-    catalog::ModelVersion,
-    filter::read_scanned,
-    query::Predictor,
-    store::Record,
-};
-use embergrid_engine::Tensor;
 
 /// The maximum size of the inputs of all queued and running requests.
 const QUEUE_BYTES: usize = 128 << 20;
@@ -285,8 +283,9 @@ fn tensor_bytes(tensor: &Tensor) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Class;
+
     use super::*;
-    use embergrid_base::types::Class;
 
     #[tokio::test]
     async fn a_full_queue_refuses_and_a_cancelled_request_releases_its_capacity() {

@@ -4,13 +4,13 @@
 //! each other, and gain nothing from parallelism. Migrating them between threads would cost cache misses and
 //! constant wake-ups.
 
+use embergrid_types::Result;
 use tokio::runtime::Handle;
 
 use super::{
     grid::Grid,
     threads::{RuntimeThread, with_threads},
 };
-use embergrid_base::types::Result;
 
 /// A set of single-threaded runtimes. If one thread carries all peer traffic, it is the first of them: a
 /// replicated write then wakes no other. Dropping the set stops the other threads and cancels their tasks.

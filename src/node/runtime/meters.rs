@@ -5,15 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::RwLock;
-
-use embergrid_base::types::{BindingId, Error, Result};
+use embergrid_catalog::LoadKey;
 use embergrid_core::{
     binding::{Compiled, Decision},
-    catalog::LoadKey,
     partition::Decided,
 };
 use embergrid_net::telemetry::{BindingMetrics, Counter, Metrics, ModelMetrics, Outcome};
+use embergrid_types::{BindingId, Error, Result};
+use parking_lot::RwLock;
 
 /// A cache of the counters for each pair of binding and model, looked up once per batch.
 #[derive(Debug)]

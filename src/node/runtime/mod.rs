@@ -83,5 +83,3 @@ pub use start::Node;
 pub use subscription::Subscription;
 pub use threads::{RuntimeThread, runtime};
 pub use token_request::TokenRequest;
-
-pub use embergrid_core::{catalog::Durability, worker::Primaries};

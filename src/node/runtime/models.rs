@@ -3,6 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use embergrid_api::resource::binding::Mode;
+use embergrid_catalog::{Catalog, ModelVersion};
+use embergrid_control::{Control, try_blocking};
+use embergrid_core::partition::{MapView, SourceBatch};
+use embergrid_engine::Model;
+use embergrid_types::{Backoff, Class, Error, Result};
 
 use super::{
     Clock,
@@ -10,14 +16,6 @@ use super::{
     processors, reference,
 };
 use crate::scoring::{Loaded, Models, format_of, isolate_rows, options_for};
-use embergrid_base::types::{Backoff, Class, Error, Result};
-use embergrid_control::{Control, try_blocking};
-use embergrid_core::{
-    binding::Mode,
-    catalog::{Catalog, ModelVersion},
-    partition::{MapView, SourceBatch},
-};
-use embergrid_engine::Model;
 
 /// Delays between attempts to load the models that are unavailable.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));

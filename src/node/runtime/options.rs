@@ -2,16 +2,18 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::memory::{MemoryLimit, within};
+use embergrid_catalog::{
+    ConnectorSupport, DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Durability, Inventory, supervisor::Settings,
+};
 use embergrid_control::{self as control, FirstAdministrator};
-use embergrid_core::catalog::{ConnectorSupport, Durability, Inventory};
 use embergrid_core::{
     binding,
-    catalog::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, supervisor::Settings},
     partition::{Limits, Timing},
 };
 use embergrid_net::Net;
 use tokio::sync::watch;
+
+use super::memory::{MemoryLimit, within};
 
 // The fractions of the memory limit (1/n) for the partitions' logs and cached responses.
 const LOG_PART: u64 = 8;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::NodeId;
 use embergrid_core::worker::{Input, PeerMessage};
 use embergrid_net::{Lane, Net, Peer};
+use embergrid_types::NodeId;
 
 use super::shared::Shared;
 

@@ -2,15 +2,13 @@
 
 use std::sync::{Arc, Weak};
 
+use embergrid_catalog::{Command, MAX_CONFIGURATION_CHANGES};
+use embergrid_control::Control;
+use embergrid_core::worker::{BatchId, Input, Outcome, Proposals, Proposed, Settled};
+use embergrid_types::CallError;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{shared::Shared, threads::outcome};
-use embergrid_base::types::CallError;
-use embergrid_control::Control;
-use embergrid_core::{
-    catalog::{Command, MAX_CONFIGURATION_CHANGES},
-    worker::{BatchId, Input, Outcome, Proposals, Proposed, Settled},
-};
 
 /// Runs until shutdown. Requests that arrive while the maximum number of commands is in flight are batched
 /// into the next command.

@@ -2,9 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use embergrid_base::types::{CatalogVersion, Error, Result};
-use embergrid_core::{catalog::Command, storage::PurgeProgress};
+use embergrid_catalog::Command;
+use embergrid_core::storage::PurgeProgress;
 use embergrid_net::{Call, Net};
+use embergrid_types::{CatalogVersion, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::JoinSet,

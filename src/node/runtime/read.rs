@@ -1,11 +1,11 @@
 //! Reads the committed rows of the partitions that this node leads, on the caller's thread.
 
+use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
+use embergrid_net::telemetry::MapUsage;
+use embergrid_types::{JoinId, Key, MapId, PartitionId, Result};
 use smallvec::SmallVec;
 
 use super::Grid;
-use embergrid_base::types::{JoinId, Key, MapId, PartitionId, Result};
-use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
-use embergrid_net::telemetry::MapUsage;
 
 impl Grid {
     /// Reads one committed row of a partition of which this node is the primary.

@@ -7,21 +7,19 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use embergrid_api::report::reasons::StoredReasons;
+use embergrid_base::row::{RowRef, Schema};
+use embergrid_catalog::Catalog;
+use embergrid_core::{
+    binding::{ReasonsPlan, compile_to_explain},
+    partition::ReasonsTask,
+    worker::Input,
+};
+use embergrid_types::{Error, Key, MapId, PartitionId, Result};
 use parking_lot::Mutex;
 
 use super::{Grid, shared::Shared, throttled::Throttled};
 use crate::scoring::{Explainer, Models};
-use embergrid_api::report::reasons::StoredReasons;
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{Error, Key, MapId, PartitionId, Result},
-};
-use embergrid_core::{
-    binding::{ReasonsPlan, compile_to_explain},
-    catalog::Catalog,
-    partition::ReasonsTask,
-    worker::Input,
-};
 
 /// The thread's share of one core.
 const CPU_PERCENT: u32 = 25;

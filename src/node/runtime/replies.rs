@@ -9,11 +9,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use embergrid_core::partition::{Origin, Outcome, WorkReply};
+use embergrid_types::{Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
-
-use embergrid_base::types::{Error, Result};
-use embergrid_core::partition::{Origin, Outcome, WorkReply};
 
 /// The answer to one operation.
 #[derive(Debug)]

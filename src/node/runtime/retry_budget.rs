@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::{Backoff, Class, Error, Result};
+use embergrid_types::{Backoff, Class, Error, Result};
 
 /// Pauses between the attempts.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));

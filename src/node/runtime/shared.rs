@@ -11,6 +11,16 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use embergrid_catalog::{Catalog, Observations, supervisor::MemoryUse};
+use embergrid_core::{
+    binding::Scores,
+    feed::TokenKey,
+    partition::View,
+    store::Reader,
+    worker::{Forward, Input, Primaries, Proposed},
+};
+use embergrid_net::{Net, telemetry::Metrics};
+use embergrid_types::{CatalogVersion, Error, NodeId, PartitionId, PlacementVersion, Result};
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -30,22 +40,15 @@ use super::{
     processors::Processors,
     reasons::Reasons,
     replies::Connections,
+    storage::StorageHandle,
     subscription::Subscribers,
     time::ClusterTime,
+    unserved::UnservedSince,
 };
-use super::{storage::StorageHandle, unserved::UnservedSince};
-use crate::budget::Budget;
-use crate::scoring::{Batch, Models};
-use embergrid_base::types::{CatalogVersion, Error, NodeId, PartitionId, PlacementVersion, Result};
-use embergrid_core::{
-    binding::Scores,
-    catalog::{Catalog, Observations, supervisor::MemoryUse},
-    feed::TokenKey,
-    partition::View,
-    store::Reader,
-    worker::{Forward, Input, Primaries, Proposed},
+use crate::{
+    budget::Budget,
+    scoring::{Batch, Models},
 };
-use embergrid_net::{Net, telemetry::Metrics};
 
 /// The status that a worker publishes, and its memory limit.
 #[derive(Debug)]

@@ -8,6 +8,18 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_control::{Control, Opened};
+use embergrid_core::{
+    feed::TokenKey,
+    partition::{Limits, View},
+    storage::{Journal, RecoveredState},
+    worker,
+    worker::{Primaries, Worker},
+};
+use embergrid_definitions::expr::TURN_STEPS;
+use embergrid_net::{self as net, Net, telemetry::Metrics};
+use embergrid_types::{Error, Result, Timestamp};
 use futures_util::future::BoxFuture;
 use tokio::{
     runtime::Handle,
@@ -48,20 +60,7 @@ use super::{
     time::{self, ClusterTime},
     upkeep,
 };
-use crate::{
-    budget::{Budget, Owner},
-    scoring::Models,
-};
-use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_control::{Control, Opened};
-use embergrid_core::storage::{Journal, RecoveredState};
-use embergrid_core::{
-    expr::TURN_STEPS,
-    feed::TokenKey,
-    partition::{Limits, View},
-    worker::{self, Primaries, Worker},
-};
-use embergrid_net::{self as net, Net, telemetry::Metrics};
+use crate::{budget::Budget, scoring::Models};
 
 /// The time for which startup waits for the node to serve its partitions, which may need the agreement of
 /// other nodes.
@@ -273,7 +272,7 @@ async fn start_workers(
         connections: Connections::default(),
         congestion: Default::default(),
         shadows: Shadows::start()?,
-        subscribers: Subscribers::new(started.incarnation, budget.ceiling(Owner::Events)),
+        subscribers: Subscribers::new(started.incarnation, budget.ceiling(MemoryOwner::Events)),
         budget,
         models,
         drift: drift::Monitors::default(),

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::Grid;
-use super::{connection::Connection, driver::Message, replies::PendingCall, shared::Shared};
-use embergrid_base::types::{PartitionId, Result};
 use embergrid_core::{
     partition::{BatchReply, JobBatch, JobWork, MapView, Outcome, Request, SourceBatch, WorkReply},
     worker::Input,
 };
+use embergrid_types::{PartitionId, Result};
+
+use super::{Grid, connection::Connection, driver::Message, replies::PendingCall, shared::Shared};
 
 impl Grid {
     /// Opens a connection for operations in batches.

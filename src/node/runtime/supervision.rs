@@ -7,6 +7,20 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_catalog::{
+    Catalog, resource_events,
+    supervisor::{Input, Settings},
+};
+use embergrid_control::{Control, Leadership};
+use embergrid_core::{
+    worker,
+    worker::{
+        Primaries,
+        supervision::{BEACON_EVERY_US, Effect, Message, Supervision as Machine},
+    },
+};
+use embergrid_net::{Lane, Peer, on_beat};
+use embergrid_types::{Error, NodeId};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -14,19 +28,6 @@ use tokio::{
 };
 
 use super::{cluster_events::cluster_events, memory::MemoryWatch, shared::Shared, threads::outcome, time};
-use embergrid_base::types::{Error, NodeId};
-use embergrid_control::{Control, Leadership};
-use embergrid_core::{
-    catalog::{
-        Catalog, resource_events,
-        supervisor::{Input, Settings},
-    },
-    worker::{
-        self, Primaries,
-        supervision::{BEACON_EVERY_US, Effect, Message, Supervision as Machine},
-    },
-};
-use embergrid_net::{Lane, Peer, on_beat};
 
 /// The delay before a new control leader retries the confirmation of its leadership.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);

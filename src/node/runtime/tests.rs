@@ -7,18 +7,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
-
-use super::{Grid, Node, Options, Package, Queue, Subscription, driver::Message};
-use embergrid_base::types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::Command;
 use embergrid_control::opened_on_small_disk;
 use embergrid_core::{
-    catalog::{Command, MapFile},
     fan_in::Notice,
     feed::{EventKind, EventKinds},
     partition::{Op, Origin, PutMode, Request},
 };
 use embergrid_net::telemetry::Metrics;
+use embergrid_types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
+use tokio::sync::oneshot;
+
+use super::{Grid, Node, Options, Package, Queue, Subscription, driver::Message};
 
 pub(super) async fn plain_map() -> (Node, Grid, MapId) {
     with_plain_map(Node::start(Options::default()).await.unwrap()).await

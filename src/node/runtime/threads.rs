@@ -2,6 +2,7 @@
 
 use std::{panic::resume_unwind, thread};
 
+use embergrid_types::{Error, Result};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::oneshot,
@@ -9,7 +10,6 @@ use tokio::{
 };
 
 use super::start::cores;
-use embergrid_base::types::{Error, Result};
 
 /// Creates a runtime for one node, with one thread per two cores. A single thread is the one that calls
 /// `block_on`.

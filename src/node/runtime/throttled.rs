@@ -10,8 +10,9 @@ use std::{
     time::Duration,
 };
 
+use embergrid_types::{Error, Result};
+
 use super::clock::thread_cpu_time;
-use embergrid_base::types::{Error, Result};
 
 /// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no
 /// system calls. It is short because a worker that wakes on the same core may wait for the whole quota.

@@ -10,15 +10,13 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use embergrid_catalog::Command;
+use embergrid_core::worker::{ClockStatus, Offset};
+use embergrid_net::on_beat;
+use embergrid_types::{Error, NodeId, Now, Result, Timestamp, rough_duration};
 use tokio::sync::watch;
 
 use super::{grid::Grid, shared::Shared};
-use embergrid_base::types::{Error, NodeId, Now, Result, Timestamp, rough_duration};
-use embergrid_core::{
-    catalog::Command,
-    worker::{ClockStatus, Offset},
-};
-use embergrid_net::on_beat;
 
 /// The interval at which partition time is compared with cluster time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

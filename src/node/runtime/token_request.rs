@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_control::write_atomically;
+use embergrid_types::{AccessToken, Error, Result, Timestamp, check_name};
 use serde::{Deserialize, Serialize};
 
 use super::{Clock, Grid};
-use embergrid_base::types::{AccessToken, Error, Result, Timestamp, check_name};
-use embergrid_control::write_atomically;
-use embergrid_core::catalog::Grant;
 
 const REQUEST: &str = "token.request";
 const ANSWER: &str = "token.answer";

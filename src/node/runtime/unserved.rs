@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::PartitionId;
+use embergrid_types::PartitionId;
 
 /// A hand-over that pauses a partition for longer than this counts as an outage.
 const GRACE_US: u64 = 1_000_000;

@@ -2,14 +2,15 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_core::worker::Input;
+use embergrid_net::on_beat;
+
 use super::{
     grid::Grid,
     memory::{definition_bytes, report_models},
     subscription,
 };
-use crate::budget::Owner;
-use embergrid_core::worker::Input;
-use embergrid_net::on_beat;
 
 /// The shortest time between two wake-ups of the workers, in microseconds. Deadlines that are close together
 /// share one.
@@ -57,7 +58,7 @@ pub(super) async fn every_second(grid: Grid) {
         report_models(&grid);
         let catalog = grid.catalog();
         if measured.replace(catalog.version) != Some(catalog.version) {
-            shared.budget.report(Owner::Definitions, definition_bytes(&catalog));
+            shared.budget.report(MemoryOwner::Definitions, definition_bytes(&catalog));
         }
         grid.inner.backups.expire(grid.mono_us());
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
@@ -69,7 +70,7 @@ pub(super) async fn every_second(grid: Grid) {
 /// Proposes a command that the previous release cannot decode, until it is accepted.
 #[cfg(feature = "next-release")]
 pub(super) async fn propose_canary(grid: Grid) {
-    while let Err(error) = grid.inner.control.propose(embergrid_core::catalog::Command::Canary).await {
+    while let Err(error) = grid.inner.control.propose(embergrid_catalog::Command::Canary).await {
         tracing::debug!(%error, "the canary waits");
         tokio::time::sleep(INTERVAL).await;
     }

@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_catalog::{Command, FIRST_ADMINISTRATOR, Response};
+use embergrid_control::{FirstAdministrator, random_token};
+use embergrid_types::{AccessToken, Result};
 use futures_util::future::BoxFuture;
 
 use super::{Grid, cutover};
-use embergrid_base::types::{AccessToken, Result};
-use embergrid_control::{FirstAdministrator, random_token};
-use embergrid_core::catalog::{Command, FIRST_ADMINISTRATOR, Grant, Response};
 
 impl Grid {
     /// Adds a user. Returns its access token, which cannot be retrieved later.

@@ -1,5 +1,8 @@
 //! One call of a processor, run in slices of fuel.
 
+use embergrid_base::row::Scalar;
+use embergrid_core::partition::{ProcessorOutput, ProcessorTask};
+use embergrid_types::{Error, Result};
 use wasmi::{TypedResumableCall, TypedResumableCallHostTrap, TypedResumableCallOutOfFuel, Val, ValType};
 
 use super::{
@@ -8,11 +11,6 @@ use super::{
     imports::{ImportCall, Interrupt},
     msgpack,
 };
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
-use embergrid_core::partition::{ProcessorOutput, ProcessorTask};
 
 /// A call that can go on.
 pub struct Call {

@@ -2,18 +2,19 @@
 
 use std::{mem, sync::Arc};
 
-use rmpv::ValueRef;
-
-use super::msgpack;
 use embergrid_api::resource::processor::MAX_VALUE_BYTES;
 use embergrid_base::{
-    row::{self, Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer},
-    types::{Error, KeyRef, Result},
+    row,
+    row::{Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer},
 };
 use embergrid_core::{
     partition::{ProcessorOutput, ProcessorTask, RowEdit},
     store::Record,
 };
+use embergrid_types::{Error, KeyRef, Result};
+use rmpv::ValueRef;
+
+use super::msgpack;
 
 /// A column takes as long to handle as so many bytes.
 const COLUMN_WEIGHT: usize = 16;

@@ -3,13 +3,11 @@
 //! Each takes fuel by the bytes that it handles, before it does. If the slice has too little, the call is
 //! suspended first.
 
+use embergrid_base::row::MAX_ROW_BYTES;
+use embergrid_types::{Error, Result, visible};
 use wasmi::{AsContextMut, Caller, Engine, Linker, Memory};
 
 use super::{entry::Entry, footprint, memory::Limiter, score::ScoreRequest};
-use embergrid_base::{
-    row::MAX_ROW_BYTES,
-    types::{Error, Result, visible},
-};
 
 /// The name of the import module. An incompatible interface would get another.
 pub(super) const IMPORT_MODULE: &str = "embergrid_v1";

@@ -6,11 +6,10 @@
 
 use std::collections::HashMap;
 
+use embergrid_types::visible;
 use wasmparser::{
     BinaryReader, CustomSectionReader, FunctionBody, KnownCustom, Name, Operator, Parser, Payload,
 };
-
-use embergrid_base::types::visible;
 
 /// The export of the added global.
 pub(super) const CURRENT_FUNCTION: &str = "embergrid:function";

@@ -1,10 +1,10 @@
 //! Limits on the memory of an instance, and its reservation in the node's budget.
 
+use embergrid_types::{Error, Result};
 use wasmi::{ResourceLimiter, errors::LimiterError};
 
 use super::MAX_MEMORY_BYTES;
 use crate::budget::Reservation;
-use embergrid_base::types::{Error, Result};
 
 /// The most elements of an instance's table.
 const MAX_TABLE_ELEMENTS: usize = 16_384;
@@ -83,15 +83,17 @@ impl ResourceLimiter for Limiter {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::supervisor::MemoryOwner;
+    use embergrid_types::Class;
+
     use super::*;
-    use crate::budget::{Budget, Owner, Tenant};
-    use embergrid_base::types::Class;
+    use crate::budget::{Budget, Tenant};
 
     #[test]
     fn one_pool_leaves_half_of_the_smallest_budget_to_the_others() {
         let budget = Budget::new(Some(0), 0);
         let largest = |pool: &str| {
-            let mut limiter = Limiter::new(budget.reservation(Owner::Processors, Tenant::of(&pool)))?;
+            let mut limiter = Limiter::new(budget.reservation(MemoryOwner::Processors, Tenant::of(&pool)))?;
             limiter.grow_to(MAX_MEMORY_BYTES).map(|()| limiter)
         };
         let first = largest("greedy").unwrap();

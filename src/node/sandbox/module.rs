@@ -2,6 +2,8 @@
 
 use std::{fmt::Display, sync::Arc};
 
+use embergrid_api::resource::processor::check_module_size;
+use embergrid_types::{Error, Result, shown_name};
 use wasmi::{CompilationMode, Config, EnforcedLimits, Engine, ExternType, Global, Linker, Store, TypedFunc};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
@@ -12,8 +14,6 @@ use super::{
     memory::Limiter,
 };
 use crate::budget::Reservation;
-use embergrid_api::resource::processor::check_module_size;
-use embergrid_base::types::{Error, Result, shown_name};
 
 const MAGIC: &[u8] = b"\0asm";
 const PROCESS: &str = "process";

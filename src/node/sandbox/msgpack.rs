@@ -1,14 +1,11 @@
 //! MessagePack, in which all values enter and leave a module. Unlike JSON, it is cheap to parse in an
 //! interpreter.
 
+use embergrid_base::row::{Builder, Kind, Scalar, set_json};
+use embergrid_types::{Error, Result};
 use rmpv::{ValueRef, decode::read_value_ref_with_max_depth, encode::write_value_ref};
 use serde::{Serialize, Serializer, ser::Error as _};
 use serde_json::Value as Json;
-
-use embergrid_base::{
-    row::{Builder, Kind, Scalar, set_json},
-    types::{Error, Result},
-};
 
 /// The decoder counts two for each level of nesting. Clients' JSON parsers stop at 128 levels.
 const MAX_DEPTH: usize = 128;

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::{Builder, Column, Kind, Observed, Scalar, Schema};
+use embergrid_catalog::{ModelVersion, Quantity};
+use embergrid_core::binding::{Compiled, OutputPlan};
+use embergrid_types::{Class, Error, Result, SchemaId};
 use rmpv::ValueRef;
 
 use super::msgpack;
-use embergrid_base::{
-    row::{Builder, Column, Kind, Observed, Scalar, Schema},
-    types::{Class, Error, Result, SchemaId},
-};
-use embergrid_core::{
-    binding::{Compiled, OutputPlan},
-    catalog::{ModelVersion, Quantity},
-};
 
 /// One output of a model for one row of features.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Selects the backend of a model: the one that it names, then the node's, then the default of its format.
 
-use embergrid_base::types::Result;
-use embergrid_core::catalog::BackendKind;
+use embergrid_catalog::BackendKind;
 use embergrid_engine::Options;
+use embergrid_types::Result;
 
 /// The options for loading a model that names the backend `named`, which overrides that of `defaults`. May
 /// block while a GPU is initialised.
@@ -21,8 +21,9 @@ pub fn options_for(named: Option<BackendKind>, defaults: &Options) -> Result<Opt
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_engine::Backend;
+
+    use super::*;
 
     #[test]
     fn the_model_overrides_the_node() {

@@ -2,15 +2,13 @@
 
 use std::{ops::Range, sync::Arc};
 
+use embergrid_base::row::{Kind, RowRef};
+use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
+use embergrid_engine::{CowTensor, Data, Model, TensorView};
+use embergrid_types::{Error, KeyRef, Result};
 use smallvec::SmallVec;
 
 use super::{Loaded, Models, halves::in_halves, tensor_shape};
-use embergrid_base::{
-    row::{Kind, RowRef},
-    types::{Error, KeyRef, Result},
-};
-use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
-use embergrid_engine::{CowTensor, Data, Model, TensorView};
 
 /// A row to score with its key, or the error of reading it.
 type InputRow<'a> = Result<(RowRef<'a>, KeyRef<'a>)>;

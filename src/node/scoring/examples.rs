@@ -1,9 +1,10 @@
 //! The trial run of a model that reads texts or images.
 
-use super::trial_rows;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::InputSignature;
+use embergrid_catalog::InputSignature;
 use embergrid_engine::{Data, Model, Tensor};
+use embergrid_types::{Error, Result};
+
+use super::trial_rows;
 
 /// Returns the outputs for the model's examples. Fails unless it takes the longest text, and gives as many
 /// elements for a short one.

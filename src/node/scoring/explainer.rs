@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{Loaded, Models, batch};
 use embergrid_api::report::explanation::{Method, RowExplanation};
-use embergrid_base::{
-    row::{Kind, RowRef, scalar_to_json},
-    types::{Error, Key, Result},
-};
+use embergrid_base::row::{Kind, RowRef, scalar_to_json};
+use embergrid_catalog::ModelVersion;
 use embergrid_core::{
     binding::{Compiled, Features, Matrix, OutputPlan, lacks_reference},
-    catalog::ModelVersion,
     drift::Background,
 };
 use embergrid_engine::shapley::{Affine, Attribution, Margin, TreeShap, permutation};
+use embergrid_types::{Error, Key, Result};
+
+use super::{Loaded, Models, batch};
 
 /// The most input bytes that an estimate builds for one row: about 1,000 numbers a row against 64 reference
 /// rows.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// Returns a result for each of `rows`, on which `run` has failed with `error`, by running each half
 /// recursively. So a bad row does not fail its neighbours, and a batch that exceeds the model's limits

@@ -3,13 +3,14 @@
 //! Feature names in the file take precedence. Labels are inherited only by an identical file: after
 //! retraining, the same number may stand for another class.
 
+use embergrid_catalog::{ElementKind, InputFile, InputSignature, ModelVersion, NullPolicy, Rewrite};
+use embergrid_engine::{Model, Port};
+use embergrid_types::{Digest, Error, Result};
+
 use super::{
     Signature, element_kind, find_feature,
     shape::{declared_width, fits},
 };
-use embergrid_base::types::{Digest, Error, Result};
-use embergrid_core::catalog::{ElementKind, InputFile, InputSignature, ModelVersion, NullPolicy, Rewrite};
-use embergrid_engine::{Model, Port};
 
 impl Signature {
     /// The signature of `model`, with the features and null policies of `before`. `digest` is that of its

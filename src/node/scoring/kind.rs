@@ -1,6 +1,6 @@
 //! Converts between the model kinds of manifests and the engine's formats.
 
-use embergrid_core::catalog::ModelKind;
+use embergrid_catalog::ModelKind;
 use embergrid_engine::Format;
 
 /// The format of a kind's files.

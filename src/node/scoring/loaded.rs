@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{may_refuse_zeros, trial_rows};
-use embergrid_base::types::Result;
-use embergrid_core::catalog::InputSignature;
+use embergrid_catalog::InputSignature;
 use embergrid_engine::{Model, Tensor};
+use embergrid_types::Result;
+
+use super::{may_refuse_zeros, trial_rows};
 
 /// The batch size for measuring a new model.
 const TRIAL_ROWS: usize = 8;

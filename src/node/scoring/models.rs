@@ -5,13 +5,14 @@ use std::{
     sync::{Arc, RwLock},
 };
 
-use super::Loaded;
-use embergrid_base::types::{Digest, Error, Result};
+use embergrid_catalog::LoadKey;
 use embergrid_core::{
     binding::ModelKey,
-    catalog::LoadKey,
     drift::{Background, Reference},
 };
+use embergrid_types::{Digest, Error, Result};
+
+use super::Loaded;
 
 /// The loaded models, by file and backend.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// The index of the column with this name or, failing that, of the only one with the same letters and digits,
 /// ignoring case.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{Error, Result, canonical_label, is_same_class};
-use embergrid_core::catalog::{ElementKind, OutputFile, OutputRole, OutputSignature};
+use embergrid_catalog::{ElementKind, OutputFile, OutputRole, OutputSignature};
 use embergrid_engine::{Data, Labels, Model, Port, Tensor};
+use embergrid_types::{Error, Result, canonical_label, is_same_class};
 
 /// Classifier objectives whose only output has floats that are not probabilities.
 const OBJECTIVES: [(&str, OutputRole); 3] = [
@@ -124,8 +124,9 @@ fn kind(port: &Port, trial: &Tensor) -> Result<ElementKind> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_engine::{Dim, Format, Options, TensorView};
+
+    use super::*;
 
     fn role_of_scores(file: &[u8]) -> OutputRole {
         let model = Model::load(file, Format::Onnx, &Options::default()).unwrap();

@@ -1,14 +1,14 @@
 //! Applies a manifest's `[text]`, `[image]`, `pooling`, `normalize` and `activation` to its model file.
 
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{
-    self, Activation, ElementKind, Extent, ImageFile, InputFile, Manifest, NullPolicy, OutputFile, Rewrite,
+use embergrid_catalog::{
+    Activation, ElementKind, Extent, ImageFile, InputFile, Manifest, NullPolicy, OutputFile, Rewrite,
     TextFile,
 };
 use embergrid_engine::{
     Limits,
     processing::{self, CropRounding, Head, Image, Interpolation, Pooling, Processing, Resize, Text},
 };
+use embergrid_types::{Error, Result};
 
 /// The file that nodes load for an ONNX file with this manifest; `None` if it is `model` itself. `read`
 /// returns a file that the manifest names. It blocks, and takes twice the size of the file in memory.
@@ -81,16 +81,16 @@ fn image(file: &ImageFile) -> Image {
             Extent::Sides(size) => Resize::Exact(size),
         },
         interpolation: match file.interpolation {
-            catalog::Interpolation::Bilinear => Interpolation::Bilinear,
-            catalog::Interpolation::Bicubic => Interpolation::Bicubic,
+            embergrid_catalog::Interpolation::Bilinear => Interpolation::Bilinear,
+            embergrid_catalog::Interpolation::Bicubic => Interpolation::Bicubic,
         },
         crop: file.crop.map(|crop| match crop {
             Extent::Side(side) => [side; 2],
             Extent::Sides(size) => size,
         }),
         crop_rounding: match file.crop_rounding {
-            catalog::CropRounding::HalfEven => CropRounding::HalfEven,
-            catalog::CropRounding::Down => CropRounding::Down,
+            embergrid_catalog::CropRounding::HalfEven => CropRounding::HalfEven,
+            embergrid_catalog::CropRounding::Down => CropRounding::Down,
         },
         mean: file.mean.map(|mean| mean as f32),
         std: file.std.map(|std| std as f32),
@@ -99,8 +99,8 @@ fn image(file: &ImageFile) -> Image {
 
 fn head(output: &OutputFile) -> Option<Head<'_>> {
     let pooling = output.pooling.map(|pooling| match pooling {
-        catalog::Pooling::Mean => Pooling::Mean,
-        catalog::Pooling::First => Pooling::First,
+        embergrid_catalog::Pooling::Mean => Pooling::Mean,
+        embergrid_catalog::Pooling::First => Pooling::First,
     });
     match output.activation {
         Some(Activation::Softmax) => Some(Head::Softmax { labels: &output.labels }),

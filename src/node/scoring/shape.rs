@@ -1,9 +1,8 @@
 //! The shape that a row has in an input of a model. The first dimension of an input counts the rows.
 
-use smallvec::{SmallVec, smallvec};
-
-use embergrid_base::types::{Error, Result};
 use embergrid_engine::{Dim, Port};
+use embergrid_types::{Error, Result};
+use smallvec::{SmallVec, smallvec};
 
 /// The maximum number of elements per row: as many as the largest row could fill. A file may claim any width,
 /// and memory is allocated for it.

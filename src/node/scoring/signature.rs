@@ -3,17 +3,18 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{
+    ElementKind, InputFile, InputSignature, Manifest, NullPolicy, OutputFile, OutputSignature,
+};
+use embergrid_engine::{self, DType, Data, Dim, Model, Port, Summary, Tensor, TensorView};
+use embergrid_types::{Error, Result, nearest};
+
 use super::{
     examples::try_examples,
     names::check_order,
     processing,
     shape::{MAX_WIDTH, declared_width, row_dims, tensor_shape},
 };
-use embergrid_base::types::{Error, Result, nearest};
-use embergrid_core::catalog::{
-    ElementKind, InputFile, InputSignature, Manifest, NullPolicy, OutputFile, OutputSignature,
-};
-use embergrid_engine::{self, DType, Data, Dim, Model, Port, Summary, Tensor, TensorView};
 
 /// The signature of one loaded model.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,8 +245,9 @@ pub fn trial_rows(model: &Model, inputs: &[InputSignature], rows: usize) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_engine::{Format, Options};
+
+    use super::*;
 
     #[test]
     fn a_width_that_no_row_has_takes_no_memory() {

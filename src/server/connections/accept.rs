@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use embergrid_net::{LogThrottle, on_beat};
 use tokio::{
     net::TcpListener,
     sync::mpsc,
@@ -9,7 +10,6 @@ use tokio::{
 };
 
 use super::{Connections, Place, Scheduler};
-use embergrid_net::{LogThrottle, on_beat};
 
 /// The maximum number of accepted connections queued for one thread.
 pub(crate) const ACCEPT_BACKLOG: usize = 16;

@@ -1,7 +1,8 @@
 //! The memory of HTTP/1 request heads, which hyper buffers before any middleware sees them.
 
-use embergrid_base::types::Result;
-use embergrid_node::budget::{Budget, FREE_BYTES, Owner, Reservation, Tenant};
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
+use embergrid_types::Result;
 
 /// Reserves the bytes that a connection receives between two requests.
 #[derive(Debug)]
@@ -14,7 +15,7 @@ pub(super) struct HeadMemory {
 impl HeadMemory {
     pub(super) fn new(budget: &Budget) -> Self {
         let reservation =
-            budget.reservation(Owner::Requests, Tenant::ANONYMOUS).with_allowance(4 * FREE_BYTES);
+            budget.reservation(MemoryOwner::Requests, Tenant::ANONYMOUS).with_allowance(4 * FREE_BYTES);
         HeadMemory { reservation, is_http1: None }
     }
 

@@ -21,6 +21,9 @@ use std::{
     task::{Context, Poll},
 };
 
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_node::budget::{Budget, Disconnect, FREE_BYTES, Reservation, Tenant};
+use embergrid_types::Result;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -34,8 +37,6 @@ use self::{
     scheduler::{Scheduler, TimeShare},
     table::{ConnectionId, ConnectionTable},
 };
-use embergrid_base::types::Result;
-use embergrid_node::budget::{Budget, Disconnect, FREE_BYTES, Owner, Reservation, Tenant};
 
 /// The concurrent calls of a connection that do not count against the budget.
 const FREE_CALLS: u32 = 8;
@@ -155,7 +156,7 @@ impl ActiveRequest {
     /// Reserves the memory of the call, unless its connection has few others.
     pub(super) fn reserve(&mut self, budget: &Budget, tenant: impl FnOnce() -> Tenant) -> Result<()> {
         if !self.is_free {
-            self._memory = Some(budget.reserve(Owner::Calls, tenant(), CALL_BYTES)?);
+            self._memory = Some(budget.reserve(MemoryOwner::Calls, tenant(), CALL_BYTES)?);
         }
         Ok(())
     }

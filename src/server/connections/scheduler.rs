@@ -18,12 +18,12 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use embergrid_node::{budget::Tenant, runtime::Clock};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 
 use super::fair_queue::{FairQueue, Flow};
-use embergrid_node::{budget::Tenant, runtime::Clock};
 
 /// The length of a slice, in microseconds. A poll that takes longer is not interrupted.
 const SLICE_US: u64 = 2_000;

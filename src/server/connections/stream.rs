@@ -8,6 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use embergrid_node::budget::Budget;
 use futures_util::{StreamExt, stream::BoxStream};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
@@ -20,7 +21,6 @@ use tonic::transport::server::Connected;
 
 use super::{Accepted, Connection, Gate, Place, head::HeadMemory};
 use crate::tls::{Tls, Transport};
-use embergrid_node::budget::Budget;
 
 /// The longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and an idle connection
 /// keeps that buffer.

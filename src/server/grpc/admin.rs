@@ -1,5 +1,9 @@
 //! gRPC service `Admin`: the table of administrative calls, descriptions of maps, and streams of files.
 
+use embergrid_api::admin::Effect;
+use embergrid_client::wire::{from_status, to_status, v1};
+use embergrid_endpoints::{Endpoint, Fields};
+use embergrid_service::offload::offload;
 use futures_util::{StreamExt, TryStreamExt};
 use tonic::{Request, Streaming, codegen::BoxStream};
 
@@ -9,10 +13,6 @@ use super::{
     response::{Adapter, Reply, accept, accept_read},
     streaming,
 };
-use embergrid_api::admin::Effect;
-use embergrid_client::wire::{from_status, to_status, v1};
-use embergrid_endpoints::{Endpoint, Fields};
-use embergrid_service::offload::offload;
 
 pub(super) fn methods() -> Methods {
     Methods::new("embergrid.v1.Admin", &[])

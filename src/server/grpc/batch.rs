@@ -1,23 +1,21 @@
 //! [Batches](Batch) as unary calls.
 
-use prost::Message;
-
-use super::grid::{open_map, put_reply};
 use embergrid_api::resource::processor::check_argument;
 use embergrid_base::{
     load::{Fault, LoadMode, LoadOptions, LoadPlan},
     row::{RowRef, require_inputs},
-    types::{Error, Result},
 };
+use embergrid_catalog::Action;
 use embergrid_client::wire::v1::{self, PutMode, op::Verb, row::Form};
-use embergrid_core::{
-    catalog::Action,
-    partition::{MapView, Outcome},
-};
+use embergrid_core::partition::{MapView, Outcome};
 use embergrid_service::{
     Batch, BatchBuilder, Caller, Done, Element, ElementResult, IdempotencyKey, Service, bind_encoded,
     offload::offload, rows,
 };
+use embergrid_types::{Error, Result};
+use prost::Message;
+
+use super::grid::{open_map, put_reply};
 
 /// The most elements of one request.
 pub(crate) const MAX_BATCH_ELEMENTS: usize = 10_000;

@@ -1,15 +1,14 @@
 //! Receives the files of a model that is being deployed.
 
-use futures_util::FutureExt;
-use tonic::Streaming;
-
-use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     from_status,
     v1::{self, deploy_request::Part},
 };
 use embergrid_node::runtime::{IncomingFiles, Package};
 use embergrid_service::{Caller, Service, row_files::take_reference, rows};
+use embergrid_types::{Error, Result};
+use futures_util::FutureExt;
+use tonic::Streaming;
 
 /// Deploys the model whose head and files arrive in `parts`.
 pub(super) async fn answer(

@@ -1,13 +1,14 @@
 //! The calls `Explain` and `ExplainRow`.
 
-use super::{grid::open_map, predict::schema_of};
-use crate::http::{Packed, pack_batch};
 use embergrid_api::{report::explanation::Explanation, resource::Json};
-use embergrid_base::types::Result;
+use embergrid_catalog::Action;
 use embergrid_client::wire::v1;
-use embergrid_core::catalog::Action;
 use embergrid_node::runtime::RowsToExplain;
 use embergrid_service::{Caller, Service, offload::offload};
+use embergrid_types::Result;
+
+use super::{grid::open_map, predict::schema_of};
+use crate::http::{Packed, pack_batch};
 
 pub(super) async fn rows(
     service: &Service,

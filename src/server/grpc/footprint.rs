@@ -5,6 +5,8 @@
 
 use std::collections::HashMap;
 
+use embergrid_client::wire::DESCRIPTORS;
+use embergrid_types::{Error, Result};
 use prost::{
     DecodeError, Message,
     encoding::{DecodeContext, WireType, decode_key, skip_field},
@@ -13,9 +15,6 @@ use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorSet,
     field_descriptor_proto::{Label, Type},
 };
-
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::DESCRIPTORS;
 
 /// An element that is a message, or an entry of a map with its part of the hash table.
 const MESSAGE_BYTES: usize = 192;
@@ -105,8 +104,9 @@ fn elements_bytes(kind: Type, value: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_client::wire::{inference as v2, v1};
+
+    use super::*;
 
     fn footprint(path: &str, message: &impl Message) -> usize {
         let descriptors = Descriptors::new().unwrap();

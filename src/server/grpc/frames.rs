@@ -11,16 +11,16 @@ use axum::{
     http::Extensions,
 };
 use bytes::Bytes;
+use embergrid_client::wire::ClientFrame;
+use embergrid_node::budget::Reservation;
+use embergrid_service::{Frames, Reserver};
+use embergrid_types::{Error, Result};
 use futures_util::{StreamExt, TryStreamExt, stream::try_unfold};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
 use super::messages::PREFIX_BYTES;
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::ClientFrame;
-use embergrid_node::budget::Reservation;
-use embergrid_service::{Frames, Reserver};
 
 /// A frame of this length does not count against the budget.
 const FREE_BYTES: usize = 64 << 10;
@@ -145,12 +145,12 @@ impl Reader {
 mod tests {
     use std::convert::Infallible;
 
+    use embergrid_client::wire::v1;
+    use embergrid_node::budget::{Budget, Tenant};
+    use embergrid_types::Class;
     use futures_util::stream::{iter, pending};
 
     use super::*;
-    use embergrid_base::types::Class;
-    use embergrid_client::wire::v1;
-    use embergrid_node::budget::{Budget, Tenant};
 
     fn frame(key_bytes: usize) -> (ClientFrame, Vec<u8>) {
         let mut frame = ClientFrame { acknowledged_below: 7, ..Default::default() };

@@ -2,6 +2,20 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::Action;
+use embergrid_client::wire::{
+    ClientFrame, to_status,
+    v1::{self, forget_request::Entities},
+};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+use embergrid_service::{
+    Caller, IdempotencyKey, Reserver, Service, Session, WriteOptions, bind_encoded,
+    rows::{self, named_scores, unscored},
+};
+use embergrid_types::{Error, Result};
 use futures_util::{TryStreamExt, stream::MapErr};
 use tonic::{Request, Status, Streaming, codegen::BoxStream};
 
@@ -13,20 +27,6 @@ use super::{
     streaming, subscription,
 };
 use crate::connections::Connection;
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::{
-    ClientFrame, to_status,
-    v1::{self, forget_request::Entities},
-};
-use embergrid_core::{
-    catalog::Action,
-    partition::{MapView, Outcome},
-    store::Record,
-};
-use embergrid_service::{
-    Caller, IdempotencyKey, Reserver, Service, Session, WriteOptions, bind_encoded,
-    rows::{self, named_scores, unscored},
-};
 
 pub(super) fn methods() -> Methods {
     Methods::new("embergrid.v1.Grid", &[])

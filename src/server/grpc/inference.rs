@@ -1,6 +1,18 @@
 //! The Open Inference Protocol over gRPC.
 
 use bytes::Bytes;
+use embergrid_catalog::{ElementKind, ModelVersion};
+use embergrid_client::wire::inference::{
+    self as v2,
+    model_infer_request::{InferInputTensor, InferRequestedOutputTensor},
+    model_infer_response::InferOutputTensor,
+};
+use embergrid_engine::{Data, Tensor};
+use embergrid_service::{
+    Caller, Service,
+    inference::{Inputs, requested_outputs, server_metadata, tensor, unsupported_output},
+};
+use embergrid_types::{Class, Error, Result};
 use tonic::{Request, codec::CompressionEncoding};
 
 use super::{
@@ -8,18 +20,6 @@ use super::{
     response::{Adapter, Reply, accept_read},
 };
 use crate::http;
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_client::wire::inference::{
-    self as v2,
-    model_infer_request::{InferInputTensor, InferRequestedOutputTensor},
-    model_infer_response::InferOutputTensor,
-};
-use embergrid_core::catalog::{ElementKind, ModelVersion};
-use embergrid_engine::{Data, Tensor};
-use embergrid_service::{
-    Caller, Service,
-    inference::{Inputs, requested_outputs, server_metadata, tensor, unsupported_output},
-};
 
 pub(super) fn methods() -> Methods {
     Methods::new("inference.GRPCInferenceService", &[CompressionEncoding::Gzip, CompressionEncoding::Deflate])

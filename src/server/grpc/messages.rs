@@ -9,15 +9,15 @@ use axum::{
     http::HeaderValue,
 };
 use bytes::{BufMut, Bytes, BytesMut};
+use embergrid_client::wire::to_status;
+use embergrid_node::budget::{FREE_BYTES, Reservation};
+use embergrid_service::offload::offload;
+use embergrid_types::{Error, Result};
 use futures_util::{TryStreamExt, stream::try_unfold};
 use tonic::Status;
 
 use super::footprint::Descriptors;
 use crate::inflate::inflate;
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::to_status;
-use embergrid_node::budget::{FREE_BYTES, Reservation};
-use embergrid_service::offload::offload;
 
 /// The prefix of a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;

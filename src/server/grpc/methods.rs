@@ -15,6 +15,7 @@ use std::{
 
 use axum::{Router, extract, http, routing::any};
 use bytes::Bytes;
+use embergrid_client::wire::RawCodec;
 use futures_util::{FutureExt, Stream, TryStreamExt, future::BoxFuture};
 use prost::Message;
 use tonic::{
@@ -27,7 +28,6 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use super::response::{Adapter, Reply};
-use embergrid_client::wire::RawCodec;
 
 /// The handler of a method.
 type Method<Q, R> = for<'a> fn(&'a Adapter, Request<Q>) -> BoxFuture<'a, Reply<R>>;
@@ -244,13 +244,13 @@ impl<Q, R: 'static> Service<Request<Q>> for Handler<Q, R> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_client::wire::DESCRIPTORS;
     use prost_types::FileDescriptorSet;
 
     use super::{
         super::{admin, grid, inference},
         *,
     };
-    use embergrid_client::wire::DESCRIPTORS;
 
     fn assert_message(rust_type: &str, proto_type: &str, is_stream: bool) {
         let mut words = rust_type.split(|letter: char| !letter.is_alphanumeric());

@@ -18,18 +18,17 @@ mod subscription;
 use std::sync::Arc;
 
 use axum::Router;
+use embergrid_client::wire::{DESCRIPTORS, to_status};
+use embergrid_service::Service;
+use embergrid_types::{Error, Result};
 use futures_util::{TryStreamExt, stream};
 use tonic::{codegen::BoxStream, service::Routes};
 use tonic_reflection::server::Builder as Reflection;
 
 #[cfg(test)]
 pub(super) use self::batch::MAX_BATCH_ELEMENTS;
-pub(super) use self::{frames::detach_body, messages::MessageAdmission};
-
 use self::response::Adapter;
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::{DESCRIPTORS, to_status};
-use embergrid_service::Service;
+pub(super) use self::{frames::detach_body, messages::MessageAdmission};
 
 /// A streaming response whose error is the status of the call.
 fn streaming<T: 'static>(messages: stream::BoxStream<'static, Result<T>>) -> BoxStream<T> {

@@ -2,16 +2,12 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::Schema,
-    types::{Error, Result},
-};
+use embergrid_base::row::Schema;
+use embergrid_catalog::{ElementKind, OutputSignature};
 use embergrid_client::wire::{present_schema, v1};
-use embergrid_core::{
-    binding::ScoreValue,
-    catalog::{ElementKind, OutputSignature},
-};
+use embergrid_core::binding::ScoreValue;
 use embergrid_service::{Caller, Service};
+use embergrid_types::{Error, Result};
 
 /// The most columns of a request's schemas together.
 const MAX_SCHEMA_COLUMNS: usize = 16_384;

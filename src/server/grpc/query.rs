@@ -3,6 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_catalog::Action;
+use embergrid_client::wire::v1;
+use embergrid_service::{
+    Caller, Query, RowForm, Service, SqlResult, bind_encoded,
+    sql_messages::{self, first_reply},
+    stream,
+};
+use embergrid_types::{Error, Result};
 use futures_util::{
     FutureExt, StreamExt, TryStreamExt,
     stream::{BoxStream as Replies, iter},
@@ -11,14 +19,6 @@ use tokio::time::{Sleep, sleep};
 use tonic::{codegen::BoxStream, metadata::MetadataMap};
 
 use super::{grid::open_map, streaming};
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::v1;
-use embergrid_core::catalog::Action;
-use embergrid_service::{
-    Caller, Query, RowForm, Service, SqlResult, bind_encoded,
-    sql_messages::{self, first_reply},
-    stream,
-};
 
 /// Starts a query. It ends when its stream is dropped, or at the client's deadline.
 pub(super) async fn open(

@@ -1,11 +1,11 @@
 //! Shared by all gRPC methods: extracts the caller, and builds the reply or status.
 
+use embergrid_client::wire::to_status;
+use embergrid_service::{Caller, IdempotencyKey, Service};
+use embergrid_types::{Error, Result};
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::idempotency;
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::to_status;
-use embergrid_service::{Caller, IdempotencyKey, Service};
 
 /// The result of a gRPC method.
 pub(super) type Reply<T> = std::result::Result<Response<T>, Status>;

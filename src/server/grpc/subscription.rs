@@ -1,12 +1,8 @@
 //! Subscriptions: a feed's notices as messages.
 
-use tonic::codegen::BoxStream;
-
-use super::{grid::open_map, streaming};
-use embergrid_base::types::{Key, Position, RemovalCause, Result};
+use embergrid_catalog::Action;
 use embergrid_client::wire::v1::{self, event};
 use embergrid_core::{
-    catalog::Action,
     fan_in::Notice,
     feed::{Event, EventKind},
     partition::MapView,
@@ -16,6 +12,10 @@ use embergrid_service::{
     Caller, Service, Subscribe, bind_encoded,
     rows::{self, stored},
 };
+use embergrid_types::{Key, Position, RemovalCause, Result};
+use tonic::codegen::BoxStream;
+
+use super::{grid::open_map, streaming};
 
 /// Opens a subscription. It ends when its stream is dropped.
 pub(super) async fn open(

@@ -10,6 +10,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
+use embergrid_api::resource::{Json, processor::check_module_size};
+use embergrid_endpoints::{ENDPOINTS, Endpoint, Fields};
+use embergrid_service::offload::offload;
+use embergrid_types::{Error, MAX_DOCUMENT_BYTES, Result};
 use futures_util::FutureExt;
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::{Value, json, value::to_raw_value};
@@ -20,10 +24,6 @@ use super::{
     encode,
     route::{BINARY, Handler, JSON, Need, Route},
 };
-use embergrid_api::resource::{Json, processor::check_module_size};
-use embergrid_base::types::{Error, MAX_DOCUMENT_BYTES, Result};
-use embergrid_endpoints::{ENDPOINTS, Endpoint, Fields};
-use embergrid_service::offload::offload;
 
 /// The HTTP form of an administrative call.
 pub(super) struct AdminRoute {

@@ -7,6 +7,19 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
+use embergrid_base::{
+    load::{Fault, LoadMode, LoadOptions, LoadPlan, LoadReport},
+    row::{Parameters, Patcher},
+};
+use embergrid_client::wire::v1::{self, PutMode, op::Verb};
+use embergrid_core::partition::MapView;
+use embergrid_definitions::expr;
+use embergrid_service::{
+    ANSWER_BYTES, Batch, Done, Element, ElementResult, no_row,
+    offload::offload,
+    row_json::{Keyed, Stored, keyed},
+};
+use embergrid_types::{Error, Key, Result};
 use futures_util::{StreamExt, stream::try_unfold};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,18 +33,6 @@ use super::{
     parameter,
     route::Need,
     rows::{put_options, written},
-};
-use embergrid_base::{
-    load::{Fault, LoadMode, LoadOptions, LoadPlan, LoadReport},
-    row::{Parameters, Patcher},
-    types::{Error, Key, Result},
-};
-use embergrid_client::wire::v1::{self, PutMode, op::Verb};
-use embergrid_core::{expr, partition::MapView};
-use embergrid_service::{
-    ANSWER_BYTES, Batch, Done, Element, ElementResult, no_row,
-    offload::offload,
-    row_json::{Keyed, Stored, keyed},
 };
 
 pub(super) async fn put(call: Call) -> Result<Response> {

@@ -3,13 +3,10 @@
 //! The finished response is rewritten, so no encoder knows of it, and other requests do not pay for it.
 
 use axum::{body::Body, response::Response};
-use futures_util::TryStreamExt;
-
-use embergrid_base::{
-    row::{is_big_integer, quote_numbers},
-    types::Error,
-};
+use embergrid_base::row::{is_big_integer, quote_numbers};
 use embergrid_service::offload::offload;
+use embergrid_types::Error;
+use futures_util::TryStreamExt;
 
 /// Rewrites JSON or server-sent events. Each chunk of a stream must end between tokens, as pages and events
 /// do.

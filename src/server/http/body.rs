@@ -7,12 +7,12 @@ use axum::{
     http::{HeaderMap, header::CONTENT_ENCODING},
 };
 use bytes::Bytes;
+use embergrid_node::budget::Reservation;
+use embergrid_types::{Error, Result};
 use futures_util::TryStreamExt;
 use schemars::JsonSchema;
 
 use crate::inflate::inflate;
-use embergrid_base::types::{Error, Result};
-use embergrid_node::budget::Reservation;
 
 /// Bytes, without an encoding.
 #[derive(JsonSchema)]

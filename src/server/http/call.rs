@@ -8,6 +8,16 @@ use axum::{
     http::{HeaderMap, Uri, request::Parts},
 };
 use bytes::Bytes;
+use embergrid_base::row::Parameters;
+use embergrid_catalog::Action;
+use embergrid_core::partition::MapView;
+use embergrid_definitions::expr;
+use embergrid_node::budget::Reservation;
+use embergrid_service::{
+    Caller, IdempotencyKey,
+    bounded_json::{Object, Short},
+};
+use embergrid_types::{Error, Result, shown_name, unversioned};
 use parking_lot::Mutex;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -20,14 +30,6 @@ use super::{
     route::{Need, Route, SchemaFn},
 };
 use crate::idempotency;
-use embergrid_base::{
-    row::Parameters,
-    types::{Error, Result, shown_name, unversioned},
-};
-use embergrid_core::{catalog::Action, expr, partition::MapView};
-use embergrid_node::budget::Reservation;
-use embergrid_service::bounded_json::{Object, Short};
-use embergrid_service::{Caller, IdempotencyKey};
 
 pub(super) struct Call {
     pub(super) service: Arc<Service>,

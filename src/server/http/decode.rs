@@ -3,21 +3,20 @@
 use std::{cell::LazyCell, collections::HashSet};
 
 use bytes::Bytes;
+use embergrid_api::resource::Json;
+use embergrid_base::row::{
+    Builder, Patch, Patcher, RowRef, Shallow, read_json, read_json_into, read_partial_json, require_inputs,
+    with_bare_words,
+};
+use embergrid_catalog::Map;
+use embergrid_client::wire::MAX_FRAME_BYTES;
+use embergrid_service::{
+    bounded_json::{List, for_each_member},
+    row_json::plain_value,
+};
+use embergrid_types::{Error, Key, Result, TimeUnit, shown_name};
 use schemars::JsonSchema;
 use serde_json::{Value, value::RawValue};
-
-use embergrid_api::resource::Json;
-use embergrid_base::{
-    row::{
-        Builder, Patch, Patcher, RowRef, Shallow, read_json, read_json_into, read_partial_json,
-        require_inputs, with_bare_words,
-    },
-    types::{Error, Key, Result, TimeUnit, shown_name},
-};
-use embergrid_client::wire::MAX_FRAME_BYTES;
-use embergrid_core::catalog::Map;
-use embergrid_service::bounded_json::{List, for_each_member};
-use embergrid_service::row_json::plain_value;
 
 /// The most rows or keys of one request.
 pub(crate) const MAX_BATCH_ROWS: usize = 100_000;

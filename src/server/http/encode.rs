@@ -7,15 +7,14 @@ use axum::{
     http::{HeaderValue, header::CONTENT_TYPE},
     response::Response,
 };
+use embergrid_service::{Caller, stream};
+use embergrid_types::{Error, Result};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{BoxStream, once},
 };
 use schemars::JsonSchema;
 use serde::Serialize;
-
-use embergrid_base::types::{Error, Result};
-use embergrid_service::{Caller, stream};
 
 /// The initial capacity of a response, in bytes: enough for a typical row.
 const ANSWER_BYTES: usize = 1 << 10;

@@ -5,10 +5,9 @@ use axum::{
     http::{StatusCode, header::RETRY_AFTER},
     response::{IntoResponse, Response},
 };
+use embergrid_types::{Class, Error, ErrorDetail};
 use schemars::JsonSchema;
 use serde::Serialize;
-
-use embergrid_base::types::{Class, Error, ErrorDetail};
 
 /// Seconds after which a request that met an overload may be retried.
 const RETRY_AFTER_SECONDS: &str = "1";

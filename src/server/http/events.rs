@@ -6,12 +6,6 @@ use axum::response::{
     IntoResponse, Response,
     sse::{self, KeepAlive, Sse},
 };
-use futures_util::{StreamExt, stream::iter};
-use schemars::JsonSchema;
-use serde_json::json;
-
-use super::{call::Call, error, parameter};
-use embergrid_base::types::{Error, Key, PartitionId, Result};
 use embergrid_client::wire::event_kind;
 use embergrid_core::{
     fan_in::Notice,
@@ -24,6 +18,12 @@ use embergrid_service::{
     row_json::{Change, Keyed, Old, Stored, keyed},
     rows::event_kinds,
 };
+use embergrid_types::{Error, Key, PartitionId, Result};
+use futures_util::{StreamExt, stream::iter};
+use schemars::JsonSchema;
+use serde_json::json;
+
+use super::{call::Call, error, parameter};
 
 /// Disables nginx's response buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];

@@ -1,6 +1,9 @@
 //! Explanations of scores: for a stored row, or for a batch of JSON rows.
 
 use axum::response::Response;
+use embergrid_node::runtime::RowsToExplain;
+use embergrid_service::offload::offload;
+use embergrid_types::Result;
 
 use super::{
     call::Call,
@@ -8,9 +11,6 @@ use super::{
     predict::{Packed, RUN_ROWS, pack_batch},
     rows::locate,
 };
-use embergrid_base::types::Result;
-use embergrid_node::runtime::RowsToExplain;
-use embergrid_service::offload::offload;
 
 pub(super) async fn row(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;

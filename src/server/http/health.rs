@@ -7,17 +7,17 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{
+    Catalog, ClusterHealth, Configuration, Health, Holdup, Job, Map, NodeState, supervisor::Headroom,
+};
+use embergrid_net::telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{CatalogVersion, NodeId, PartitionId, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{Service, call::Call};
-use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
-use embergrid_core::catalog::{
-    Catalog, ClusterHealth, Configuration, Health, Holdup, Job, JobState, Map, NodeState,
-    supervisor::Headroom,
-};
-use embergrid_net::telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
-use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
 
@@ -319,9 +319,10 @@ fn verification_state(grid: &Grid, catalog: &Catalog, map: &Map) -> Option<Verif
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Command, Founding, Node, Observations};
+    use embergrid_types::Incarnation;
+
     use super::*;
-    use embergrid_base::types::Incarnation;
-    use embergrid_core::catalog::{Command, Founding, Node, Observations};
 
     fn named(id: u64) -> Node {
         let name = format!("n{id}");

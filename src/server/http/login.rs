@@ -7,14 +7,14 @@ use axum::{
     http::header::CACHE_CONTROL,
     response::{IntoResponse, Response},
 };
+use embergrid_service::{CodeGrant, LoginProvider, Service};
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::route::{Handler, Route};
 use crate::authentication::Authenticator;
-use embergrid_base::types::{Error, Result};
-use embergrid_service::{CodeGrant, LoginProvider, Service};
 
 const MAX_BODY_BYTES: usize = 16 << 10;
 

@@ -38,6 +38,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::on,
 };
+use embergrid_catalog::{ResourceKind, kind_named};
+use embergrid_client::wire::to_status;
+use embergrid_service::Service;
+use embergrid_types::{Class, Error, Result};
 use tonic::Status;
 
 use self::{
@@ -52,10 +56,6 @@ pub(super) use self::{
     predict::{Packed, pack_batch},
 };
 use super::authentication::Authenticator;
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_client::wire::to_status;
-use embergrid_core::catalog::{ResourceKind, kind_named};
-use embergrid_service::Service;
 
 /// All paths but those of gRPC.
 pub(super) fn routes(authenticator: &Arc<Authenticator>) -> Router {

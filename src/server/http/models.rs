@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use axum::{http::header::CONTENT_TYPE, response::Response};
 use bytes::Bytes;
+use embergrid_api::resource::model::Training;
+use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
+use embergrid_service::row_files::take_reference;
+use embergrid_types::{Error, Result, check_name};
 use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{body::Binary, call::Call, encode::respond, parameter, route::Need};
-use embergrid_api::resource::model::Training;
-use embergrid_base::types::{Error, Result, check_name};
-use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
-use embergrid_service::row_files::take_reference;
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";

@@ -3,6 +3,8 @@
 use std::sync::LazyLock;
 
 use axum::{http::StatusCode, response::Response};
+use embergrid_api::admin::Access;
+use embergrid_catalog::{ResourceKind, kinds};
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
@@ -14,8 +16,6 @@ use super::{
     route::{Handler, JSON, Need, Route},
     table::table,
 };
-use embergrid_api::admin::Access;
-use embergrid_core::catalog::{ResourceKind, kinds};
 
 const DESCRIPTION: &str =
     "An in-memory data grid that scores: feature maps in memory, trained models next to the rows.";

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, marker::PhantomData, num::NonZeroU64, ops::Deref};
 
+use embergrid_base::{row, row::Parameters};
+use embergrid_service::IdempotencyKey;
+use embergrid_types::{TimeUnit, Timestamp};
 use schemars::{JsonSchema, SchemaGenerator};
 
 use super::{route::SchemaFn, rows::Presence};
-use embergrid_base::{
-    row::{self, Parameters},
-    types::{TimeUnit, Timestamp},
-};
-use embergrid_service::IdempotencyKey;
 
 /// A query parameter or a header.
 pub(super) struct Parameter {

@@ -6,21 +6,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::response::Response;
 use bytes::Bytes;
+use embergrid_base::row::{Column, Kind, Observed, Scalar, Schema, is_integer, read_json, special_float};
+use embergrid_catalog::{InputSignature, ModelVersion};
+use embergrid_core::binding::Score;
+use embergrid_node::budget::Reservation;
+use embergrid_service::{
+    Caller, Service, bounded_json::for_each_member, offload::offload, row_json::Members,
+};
+use embergrid_types::{Error, Result, SchemaId};
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer, de::IgnoredAny};
 
 use super::{call::Call, decode, encode::Page};
-use embergrid_base::{
-    row::{Column, Kind, Observed, Scalar, Schema, is_integer, read_json, special_float},
-    types::{Error, Result, SchemaId},
-};
-use embergrid_core::{
-    binding::Score,
-    catalog::{InputSignature, ModelVersion},
-};
-use embergrid_node::budget::Reservation;
-use embergrid_service::bounded_json::for_each_member;
-use embergrid_service::{Caller, Service, offload::offload, row_json::Members};
 
 /// The most rows that are offered to one run.
 pub(super) const RUN_ROWS: usize = 4_096;

@@ -1,6 +1,10 @@
 //! Calls of entry processors.
 
 use axum::response::Response;
+use embergrid_api::resource::processor::check_argument;
+use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_service::row_json::{Invoked, Keyed, keyed};
+use embergrid_types::Result;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
@@ -14,10 +18,6 @@ use super::{
     route::{Need, Route},
     rows::{locate, write_options},
 };
-use embergrid_api::resource::processor::check_argument;
-use embergrid_base::types::Result;
-use embergrid_client::wire::v1::{self, op::Verb};
-use embergrid_service::row_json::{Invoked, Keyed, keyed};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

@@ -1,6 +1,14 @@
 //! Queries and counts.
 
 use axum::response::Response;
+use embergrid_client::wire::v1::{self, keyed_row};
+use embergrid_core::partition::MapView;
+use embergrid_service::{
+    Query, RowForm,
+    row_json::{Stored, keyed},
+    rows::{self, record},
+};
+use embergrid_types::{Error, Result};
 use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -9,14 +17,6 @@ use super::{
     call::Call,
     encode::{Page, respond, stream_rows},
     parameter,
-};
-use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::v1::{self, keyed_row};
-use embergrid_core::partition::MapView;
-use embergrid_service::{
-    Query, RowForm,
-    row_json::{Stored, keyed},
-    rows::{self, record},
 };
 
 pub(super) async fn rows(call: Call) -> Result<Response> {

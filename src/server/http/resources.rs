@@ -4,6 +4,12 @@
 use std::collections::BTreeMap;
 
 use axum::{http::StatusCode, response::Response};
+use embergrid_api::{
+    admin::{Apply, Delete, Get, List},
+    resource::{Json, Resource, Target, model::ModelSpec},
+};
+use embergrid_endpoints as endpoints;
+use embergrid_types::{Error, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,12 +18,6 @@ use super::{
     call::Call,
     parameter,
 };
-use embergrid_api::{
-    admin::{Apply, Delete, Get, List},
-    resource::{Json, Resource, Target, model::ModelSpec},
-};
-use embergrid_base::types::{Error, Result};
-use embergrid_endpoints as endpoints;
 
 /// The `spec` of a `Resource` of this kind, or the whole resource. It may omit what the path says. TOML is
 /// accepted too.

@@ -1,6 +1,8 @@
 //! A route: method and path, the grant that it needs, its handler and its description.
 
 use axum::{extract::Request, http::Method, response::Response, routing::MethodFilter};
+use embergrid_api::admin::{Access, Effect};
+use embergrid_types::Result;
 use futures_util::{FutureExt, future::BoxFuture};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -12,8 +14,6 @@ use super::{
     parameter::{BIG_INTEGERS_AS_TEXT, Parameter},
 };
 use crate::authentication::Authenticator;
-use embergrid_api::admin::{Access, Effect};
-use embergrid_base::types::Result;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BINARY: &str = "application/octet-stream";

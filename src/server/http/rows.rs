@@ -7,26 +7,24 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use super::{call::Call, decode, encode::respond, parameter, route::Need};
-use embergrid_base::{
-    row::Parameters,
-    types::{Class, Error, Key, Result, RowVersion},
-};
+use embergrid_base::row::Parameters;
 use embergrid_client::wire::v1::{self, PutMode};
 use embergrid_core::{
-    expr,
     partition::{MapView, Outcome},
     store::Record,
 };
+use embergrid_definitions::expr;
 use embergrid_service::{
     WriteOptions, no_row,
     offload::offload,
     row_json::{Members, Old, Removed, Replaced, Stored, Written, keyed},
     rows::feature_values,
 };
+use embergrid_types::{Class, Error, Key, Result, RowVersion};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{call::Call, decode, encode::respond, parameter, route::Need};
 
 /// The result of a put or an update. A condition that was not met is a conflict.
 pub(super) fn written<'a>(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Written<'a>> {

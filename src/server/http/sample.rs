@@ -3,6 +3,13 @@
 use std::time::Duration;
 
 use axum::response::Response;
+use embergrid_core::partition::MapView;
+use embergrid_service::{
+    Sample, SampleOptions,
+    offload::offload,
+    row_json::{Contents, Keyed, Members, Stored, keyed},
+};
+use embergrid_types::{Error, Key, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -11,13 +18,6 @@ use super::{
     encode,
     parameter::{COLUMNS, PARAMETERS, SIZE, WHERE, WINDOW_MS},
     route::{Need, Route},
-};
-use embergrid_base::types::{Error, Key, Result};
-use embergrid_core::partition::MapView;
-use embergrid_service::{
-    Sample, SampleOptions,
-    offload::offload,
-    row_json::{Contents, Keyed, Members, Stored, keyed},
 };
 
 const DEFAULT_WINDOW_MS: u64 = 1_000;

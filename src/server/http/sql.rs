@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use embergrid_base::row::{Parameters, Scalar, tuple};
+use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
+use embergrid_types::{Result, shown_name};
 use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,11 +16,6 @@ use super::{
     decode,
     encode::{Page, stream_array},
 };
-use embergrid_base::{
-    row::{Parameters, Scalar, tuple},
-    types::{Result, shown_name},
-};
-use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -2,6 +2,17 @@
 
 use std::sync::LazyLock;
 
+use embergrid_api::{
+    admin::{Done, Leftovers, Resources},
+    report::explanation::Explanation,
+    resource::{Applied, Json, Resource},
+};
+use embergrid_client::wire::inference::{
+    ModelConfig, ModelMetadataResponse, ModelStatisticsResponse, ServerMetadataResponse,
+    repository_index_response::ModelIndex,
+};
+use embergrid_service::row_json::{Contents, Keyed, Removed, Replaced, Stored, Written};
+
 use super::{
     admin, batch,
     body::Binary,
@@ -13,16 +24,6 @@ use super::{
     route::{BINARY, Need::*, Route},
     rows, sample, sql,
 };
-use embergrid_api::{
-    admin::{Done, Leftovers, Resources},
-    report::explanation::Explanation,
-    resource::{Applied, Json, Resource},
-};
-use embergrid_client::wire::inference::{
-    ModelConfig, ModelMetadataResponse, ModelStatisticsResponse, ServerMetadataResponse,
-    repository_index_response::ModelIndex,
-};
-use embergrid_service::row_json::{Contents, Keyed, Removed, Replaced, Stored, Written};
 
 /// Every route.
 pub(crate) fn table() -> &'static [Route] {

@@ -2,14 +2,13 @@
 
 use std::{fmt::Display, fs, path::Path, sync::Arc};
 
+use embergrid_types::{Error, Result};
 use tokio_rustls::rustls::{
     RootCertStore, ServerConfig,
     crypto::{CryptoProvider, ring::default_provider},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},
 };
-
-use embergrid_base::types::{Error, Result};
 
 const PEM_HINT: &str = "it is a text file in PEM";
 
@@ -65,8 +64,9 @@ fn refuse(what: &str, why: &dyn Display) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_net::{generate_authority, issue};
+
+    use super::*;
 
     #[test]
     fn damaged_files_are_refused_with_what_they_should_be() {

@@ -9,15 +9,15 @@ mod config;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
+use embergrid_catalog::Authority;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{net::TcpStream, sync::watch, time::sleep};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
 
 use self::config::{configure, read};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::Authority;
-use embergrid_node::runtime::Grid;
 
 /// The record type that starts a TLS handshake (RFC 8446, section 5.1). No HTTP method starts with this byte.
 const HANDSHAKE: u8 = 22;

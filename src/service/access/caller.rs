@@ -2,13 +2,14 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use embergrid_api::resource::grant::Grant;
+use embergrid_catalog::{Action, Need, User, UserId};
+use embergrid_node::budget::Tenant;
+use embergrid_types::{Class, Error, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::logins::Login;
 use crate::audit::{Audit, Record};
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::catalog::{Action, Grant, Need, User, UserId};
-use embergrid_node::budget::Tenant;
 
 /// The client of a stream or call, identified when it began.
 #[derive(Clone)]

@@ -5,10 +5,9 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use embergrid_catalog::{Catalog, User};
+use embergrid_types::{CatalogVersion, Class, Digest, Error, Result, Timestamp};
 use tokio_util::sync::CancellationToken;
-
-use embergrid_base::types::{CatalogVersion, Class, Digest, Error, Result, Timestamp};
-use embergrid_core::catalog::{Catalog, User};
 
 /// A valid access token, shared by all streams that were opened with it.
 #[derive(Debug)]
@@ -131,10 +130,11 @@ impl Logins {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_api::resource::Source;
-    use embergrid_base::types::NodeId;
-    use embergrid_core::catalog::{Action, ChangeSet, Command, Founding, Node};
+    use embergrid_catalog::{Action, ChangeSet, Command, Founding, Node};
+    use embergrid_types::NodeId;
+
+    use super::*;
 
     fn digest(text: &str) -> Digest {
         Digest::of(text.as_bytes())

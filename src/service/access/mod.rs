@@ -14,6 +14,8 @@ mod oidc;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use embergrid_node::{budget::Tenant, runtime::Grid};
+use embergrid_types::{AccessToken, Error, Result, Timestamp};
 use futures_util::FutureExt;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -23,14 +25,11 @@ pub use self::{
     caller::Caller,
     oidc::{CodeGrant, LoginProvider},
 };
-
 use self::{
     logins::{Login, Logins},
     oidc::Providers,
 };
 use super::{Service, audit::Audit};
-use embergrid_base::types::{AccessToken, Error, Result, Timestamp};
-use embergrid_node::{budget::Tenant, runtime::Grid};
 
 /// The longest wait for a token to expire, since the clock may be adjusted meanwhile.
 const EXPIRY_CHECK: Duration = Duration::from_secs(60);

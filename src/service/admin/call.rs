@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::{Caller, Service, access::Act};
 use embergrid_api::admin::{Access, AdminCall, CallInfo, Effect, MapGrant};
-use embergrid_base::types::{Error, JobId, Result, shown_name};
-use embergrid_core::catalog::{Action, Catalog, Job, Need};
+use embergrid_catalog::{Action, Catalog, Job, Need};
+use embergrid_types::{Error, JobId, Result, shown_name};
+
+use crate::{Caller, Service, access::Act};
 
 /// The handler of an administrative call. Only [`Service::call`] runs it.
 pub trait Handle<C: AdminCall> {

@@ -1,11 +1,12 @@
 //! Operations on the nodes and partitions of the cluster.
 
-use crate::{Context, Handle, Service};
 use embergrid_api::admin::{
     AffectedNode, AffectedPartitions, ClusterTime, DrainNode, ForgetNode, Keep, ResetLost, ResetTime, Resolve,
 };
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::{self, Catalog, Command, MemberState};
+use embergrid_catalog::{Catalog, Command, MemberState};
+use embergrid_types::{Error, NodeId, Result};
+
+use crate::{Context, Handle, Service};
 
 impl Handle<ResetLost> for Service {
     async fn handle(
@@ -67,18 +68,21 @@ fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result
     }
 }
 
-fn partitions_reset(response: catalog::Response) -> Result<AffectedPartitions> {
+fn partitions_reset(response: embergrid_catalog::Response) -> Result<AffectedPartitions> {
     match response {
-        catalog::Response::Reset { partitions } => Ok(AffectedPartitions { partitions: partitions.into() }),
+        embergrid_catalog::Response::Reset { partitions } => {
+            Ok(AffectedPartitions { partitions: partitions.into() })
+        }
         _ => Err(Error::internal("unexpected kind of reply to a reset")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Founding, Node};
+    use embergrid_types::Incarnation;
+
     use super::*;
-    use embergrid_base::types::Incarnation;
-    use embergrid_core::catalog::{Founding, Node};
 
     fn node(id: u64, name: &str) -> Node {
         let name = name.to_owned();

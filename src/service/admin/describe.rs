@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::{Caller, Service};
-use embergrid_base::{row::Kind, types::Result};
+use embergrid_base::row::Kind;
+use embergrid_catalog::{Action, Binding, Catalog, Map, MapKind};
 use embergrid_client::wire::v1;
-use embergrid_core::{
-    catalog::{Action, Binding, Catalog, Map, MapKind},
-    partition::{MapView, View},
-};
+use embergrid_core::partition::{MapView, View};
+use embergrid_types::Result;
+
+use crate::{Caller, Service};
 
 impl Service {
     /// The ids and schemas that a client needs to encode and decode the rows of a map.

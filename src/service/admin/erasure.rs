@@ -9,14 +9,10 @@ use embergrid_api::{
         job::Job,
     },
 };
-use embergrid_base::{
-    row::enrichment::Section,
-    types::{Error, Result, counted, shown_name},
-};
-use embergrid_core::{
-    catalog::{self, Action, Catalog, Map, NewJob, RunState, Sink},
-    erasure::{KEY, Subjects},
-};
+use embergrid_base::row::enrichment::Section;
+use embergrid_catalog::{Action, Catalog, Map, NewJob, RunState, Sink};
+use embergrid_definitions::erasure::{KEY, Subjects};
+use embergrid_types::{Error, Result, counted, shown_name};
 
 use crate::{Caller, Context, Handle, Service};
 
@@ -59,8 +55,8 @@ fn check_stopped_sinks(catalog: &Catalog, caller: &Caller) -> Result<()> {
 }
 
 /// The report of a job, if it is an erasure.
-pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> Option<Erasure> {
-    let catalog::Erasure { subjects, counts, .. } = job.erasure()?;
+pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog::Job) -> Option<Erasure> {
+    let embergrid_catalog::Erasure { subjects, counts, .. } = job.erasure()?;
     if !caller.may(Action::Read(&job.map_name)) {
         return Some(Erasure::default());
     }
@@ -212,7 +208,7 @@ impl Places<'_> {
     }
 
     /// The records in the catalog that a purge keeps.
-    fn add_records(&mut self, map: &Map, erasure: &catalog::Job) {
+    fn add_records(&mut self, map: &Map, erasure: &embergrid_catalog::Job) {
         let catalog = self.catalog;
         for binding in
             catalog.bindings_of(map.id).filter(|binding| catalog.has_reference_from_rows(&binding.name))
@@ -223,8 +219,9 @@ impl Places<'_> {
             );
             self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
         }
-        let ended_in_time =
-            |job: &catalog::Job| erasure.stage != catalog::JobStage::Purge && job.state.is_over();
+        let ended_in_time = |job: &embergrid_catalog::Job| {
+            erasure.stage != embergrid_catalog::JobStage::Purge && job.state.is_over()
+        };
         for job in
             catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !ended_in_time(job))
         {

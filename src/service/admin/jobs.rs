@@ -2,10 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
-use serde_json::Value;
-
-use crate::{Caller, Context, Handle, Service, audit::detail, job_tally, parameters::bind_field, size};
 use embergrid_api::{
     admin::{
         CancelJob, GetJob, ListJobs, MapIdentity, PauseJob, ResumeJob, StartBackfill, StartScoring,
@@ -14,16 +10,17 @@ use embergrid_api::{
     report::job::{Job, JobKind, JobList, JobState},
     resource::processor::check_argument,
 };
-use embergrid_base::types::{Error, JobId, MapId, Result, Timestamp, shown_name};
-use embergrid_client::wire::v1;
-use embergrid_core::{
-    catalog::{
-        self, Action, Command, Connector, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate,
-        RunState, UpdateMode,
-    },
-    filter::RowFilter,
-    partition::UpdatePlan,
+use embergrid_catalog::{
+    Action, Command, Connector, Invocation, JobChange, JobTask, Need, NewJob, Response, RowUpdate, RunState,
+    UpdateMode,
 };
+use embergrid_client::wire::v1;
+use embergrid_core::{filter::RowFilter, partition::UpdatePlan};
+use embergrid_types::{Error, JobId, MapId, Result, Timestamp, shown_name};
+use futures_util::future::join_all;
+use serde_json::Value;
+
+use crate::{Caller, Context, Handle, Service, audit::detail, job_tally, parameters::bind_field, size};
 
 const HIDDEN_REASON: &str = "the reason takes the grant `read` on the map";
 
@@ -138,7 +135,7 @@ impl Handle<CancelJob> for Service {
 
 impl Context {
     /// Finds the job that the call changes, and adds it to the audit record.
-    fn job(&mut self, id: u32) -> Result<Arc<catalog::Job>> {
+    fn job(&mut self, id: u32) -> Result<Arc<embergrid_catalog::Job>> {
         self.act.add_details(detail::job(&self.catalog, JobId(id)));
         self.catalog.job(JobId(id)).cloned()
     }
@@ -175,13 +172,15 @@ impl Service {
         Ok(self.describe_job(&cx.caller, catalog.job(job)?).await)
     }
 
-    async fn describe_job(&self, caller: &Caller, job: &catalog::Job) -> Job {
+    async fn describe_job(&self, caller: &Caller, job: &embergrid_catalog::Job) -> Job {
         let mut job = job.clone();
         job.tally = job_tally::of_paused_update(&self.grid, &job).await.unwrap_or(job.tally);
         let user = job.owner.and_then(|id| Some(self.grid.catalog().user_by_id(id)?.name.clone()));
         // The last stage of an erasure visits no rows, so it shows those that the first has removed.
-        if let Some(removed) =
-            job.erasure().filter(|_| job.stage == catalog::JobStage::Purge).map(|erasure| erasure.counts.rows)
+        if let Some(removed) = job
+            .erasure()
+            .filter(|_| job.stage == embergrid_catalog::JobStage::Purge)
+            .map(|erasure| erasure.counts.rows)
         {
             (job.tally.done, job.rows) = (removed, removed);
         }
@@ -225,7 +224,7 @@ fn waiting_reason(Connector { name, state, .. }: &Connector) -> String {
 }
 
 /// Omits information about rows for a caller who may not read them.
-fn description(job: &catalog::Job, may_read: bool, now: Timestamp) -> Job {
+fn description(job: &embergrid_catalog::Job, may_read: bool, now: Timestamp) -> Job {
     let count = |rows: u64| may_read.then_some(rows);
     // The error may quote a row.
     let paused = job.pause_reason.as_deref().map(|reason| if may_read { reason } else { HIDDEN_REASON });

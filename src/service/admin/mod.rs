@@ -16,25 +16,23 @@ mod security;
 mod status;
 mod verification;
 
+use embergrid_catalog::{Catalog, supervisor::MemoryOwner};
+use embergrid_node::{budget::Tenant, runtime::definition_bytes};
+use embergrid_types::Result;
+
 pub use self::call::{Context, Handle};
 pub(crate) use self::resources::APPLY;
 use crate::Service;
-use embergrid_base::types::Result;
-use embergrid_core::catalog::Catalog;
-use embergrid_node::{
-    budget::{Owner, Tenant},
-    runtime::definition_bytes,
-};
 
 impl Service {
     /// Refuses a change that lets the definitions outgrow their share of this node's memory.
     fn check_footprint(&self, before: &Catalog, after: &Catalog) -> Result<()> {
         let budget = self.grid.budget();
         let held = definition_bytes(before);
-        budget.report(Owner::Definitions, held);
+        budget.report(MemoryOwner::Definitions, held);
         match definition_bytes(after).saturating_sub(held) {
             0 => Ok(()),
-            growth => budget.check(Owner::Definitions, Tenant::ANONYMOUS, growth),
+            growth => budget.check(MemoryOwner::Definitions, Tenant::ANONYMOUS, growth),
         }
     }
 }

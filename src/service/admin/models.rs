@@ -1,21 +1,22 @@
 //! Versions of models: deployment and removal.
 
-use futures_util::{FutureExt, future::BoxFuture};
-
-use crate::{Caller, Context, Handle, Service, audit::detail};
 use embergrid_api::{
     admin::{Leftovers, RemoveModel},
-    resource::{Applied, Spec, binding::BindingSpec, model::ModelStatus},
+    resource::{
+        Applied, Spec,
+        binding::{BindingSpec, Mode},
+        model::ModelStatus,
+    },
 };
-use embergrid_base::types::{Digest, Result, shown_name};
-use embergrid_core::{
-    binding::Mode,
-    catalog::{Action, Catalog, Command, ModelVersion},
-};
+use embergrid_catalog::{Action, Catalog, Command, ModelVersion};
 use embergrid_node::{
     runtime::{Deployed, Package},
     scoring::{deadline_warning, suggested_deadline_ms},
 };
+use embergrid_types::{Digest, Result, shown_name};
+use futures_util::{FutureExt, future::BoxFuture};
+
+use crate::{Caller, Context, Handle, Service, audit::detail};
 
 impl Handle<RemoveModel> for Service {
     async fn handle(

@@ -1,9 +1,10 @@
 //! Versions of entry processors: deployment and removal.
 
-use crate::{Context, Handle, Service, audit::detail};
 use embergrid_api::admin::{DeployProcessor, DeployedProcessor, Done, RemoveProcessor};
-use embergrid_base::types::{Digest, Result, shown_name};
-use embergrid_core::catalog::Command;
+use embergrid_catalog::Command;
+use embergrid_types::{Digest, Result, shown_name};
+
+use crate::{Context, Handle, Service, audit::detail};
 
 impl Handle<DeployProcessor> for Service {
     async fn handle(&self, cx: &mut Context, request: DeployProcessor) -> Result<DeployedProcessor> {

@@ -1,14 +1,13 @@
 //! The start of a rebuild: from the names of entities to their window states.
 
+use embergrid_api::{admin::StartRebuild, report::job::Job};
+use embergrid_catalog::{JobTask, NewJob, RebuildScope};
+use embergrid_core::partition::MapView;
+use embergrid_types::{Error, MapId, Result, shown_name};
+
 use crate::{
     Context, Handle, Service,
     forget::{parse_entity_key, window_states_by_entity, window_states_of},
-};
-use embergrid_api::{admin::StartRebuild, report::job::Job};
-use embergrid_base::types::{Error, MapId, Result, shown_name};
-use embergrid_core::{
-    catalog::{JobTask, NewJob, RebuildScope},
-    partition::MapView,
 };
 
 impl Handle<StartRebuild> for Service {

@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-
-use crate::{Caller, Context, Handle, Service, access::Act, audit::detail, offload::offload};
 use embergrid_api::{
     admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
     resource::{
@@ -12,12 +9,17 @@ use embergrid_api::{
         provider::ProviderSpec, source::SourceSpec,
     },
 };
-use embergrid_base::types::{AccessToken, Error, Result, shown_name};
-use embergrid_control::random_token;
-use embergrid_core::{
-    binding::{admit, describe_reasons, lost_rollbacks, mixed_vectors, rollbacks_lost_by_deletion},
-    catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
+use embergrid_catalog::{
+    Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds,
 };
+use embergrid_control::random_token;
+use embergrid_core::binding::{
+    admit, describe_reasons, lost_rollbacks, mixed_vectors, rollbacks_lost_by_deletion,
+};
+use embergrid_types::{AccessToken, Error, Result, shown_name};
+use futures_util::FutureExt;
+
+use crate::{Caller, Context, Handle, Service, access::Act, audit::detail, offload::offload};
 
 /// The name of an apply in the audit log.
 pub(crate) const APPLY: &str = Apply::INFO.audit_name;

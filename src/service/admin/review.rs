@@ -1,22 +1,16 @@
 //! The calls of an analyst: labels, and drafts of rules.
 
+use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
+use embergrid_base::row::{Builder, Kind, Parameter, Parameters, RowRef, Scalar, Schema, set_json};
+use embergrid_catalog::{Action, Map};
+use embergrid_core::{binding::draft_rules, filter::RowFilter, store::Record};
+use embergrid_definitions::expr::{StepBudget, bind};
+use embergrid_types::{Class, Digest, Error, Key, Result, shown_name};
 use futures_util::FutureExt;
 use serde_json::json;
 
 use super::rollouts::check_stable;
 use crate::{Caller, Context, Handle, Service, WriteOptions, offload::always_offload};
-use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
-use embergrid_base::{
-    row::{Builder, Kind, Parameter, Parameters, RowRef, Scalar, Schema, set_json},
-    types::{Class, Digest, Error, Key, Result, shown_name},
-};
-use embergrid_core::{
-    binding::draft_rules,
-    catalog::{Action, Map},
-    expr::{StepBudget, bind},
-    filter::RowFilter,
-    store::Record,
-};
 
 /// The longest value of a label. Three of them, escaped, must fit into the text of an update.
 const MAX_VALUE_BYTES: usize = 2_048;

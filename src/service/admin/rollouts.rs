@@ -1,8 +1,5 @@
 //! Shadow, canary, promote, rollback, and the revision log of a binding.
 
-use futures_util::FutureExt;
-
-use crate::{Caller, Context, Handle, Service, audit::detail, guards, offload::offload};
 use embergrid_api::{
     admin::{BindingRevisions, Canary, Promote, Rollback, Shadow},
     report::revisions::RevisionLog,
@@ -12,11 +9,12 @@ use embergrid_api::{
         rollout::{CandidateSource, RolloutAction},
     },
 };
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::{
-    binding::{admit, mixed_vectors},
-    catalog::{Action, Binding, Catalog, GuardVerdict, Need, RULE_ORDER, Response, kind_named},
-};
+use embergrid_catalog::{Action, Binding, Catalog, GuardVerdict, Need, RULE_ORDER, Response, kind_named};
+use embergrid_core::binding::{admit, mixed_vectors};
+use embergrid_types::{Class, Error, Result};
+use futures_util::FutureExt;
+
+use crate::{Caller, Context, Handle, Service, audit::detail, guards, offload::offload};
 
 impl Handle<Shadow> for Service {
     async fn handle(&self, cx: &mut Context, request: Shadow) -> Result<Applied> {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{Context, Handle, Service};
 use embergrid_api::admin::{
     Authorities, Identity, ListAuthorities, RenewAuthority, RotateToken, RotatedToken, SwitchAuthority,
     Whoami,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
+
+use crate::{Context, Handle, Service};
 
 impl Handle<Whoami> for Service {
     async fn handle(&self, cx: &mut Context, _: Whoami) -> Result<Identity> {

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{Context, Handle, Service, memory, replication};
 use embergrid_api::{
     admin::Status,
     report::status::{
@@ -10,13 +9,18 @@ use embergrid_api::{
         PartitionStatus, PartitionSummary, ReplicaStatus,
     },
 };
-use embergrid_base::types::{MapId, NodeId, PartitionId, Result};
+use embergrid_catalog::{
+    Catalog, ClusterHealth, Configuration, Health, Map, Member, Replica, supervisor::MemoryUse,
+};
 use embergrid_core::{
-    catalog::{Catalog, ClusterHealth, Configuration, Health, Map, Member, Replica, supervisor::MemoryUse},
-    partition::{self, Account, Progress},
+    partition,
+    partition::{Account, Progress},
 };
 use embergrid_net::telemetry;
 use embergrid_node::runtime::{Grid, ReplicaCounts};
+use embergrid_types::{MapId, NodeId, PartitionId, Result};
+
+use crate::{Context, Handle, Service, memory, replication};
 
 impl Handle<Status> for Service {
     async fn handle(&self, cx: &mut Context, Status { partitions }: Status) -> Result<ClusterStatus> {
@@ -230,9 +234,10 @@ fn add_accounts(status: &mut ClusterStatus, catalog: &Catalog, accounts: &BTreeM
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::{Command, ConfigurationChange, Founding, Node, Observations, Step};
+    use embergrid_types::{Incarnation, PartitionId};
+
     use super::*;
-    use embergrid_base::types::{Incarnation, PartitionId};
-    use embergrid_core::catalog::{Command, ConfigurationChange, Founding, Node, Observations, Step};
 
     fn named(id: u64) -> Node {
         let name = format!("n{id}");

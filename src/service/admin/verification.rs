@@ -10,11 +10,9 @@ use embergrid_api::{
     },
     resource::verify::check_sample,
 };
-use embergrid_base::{
-    row::rolling_file::VerifySettings,
-    types::{MapId, Result, shown_name},
-};
-use embergrid_core::catalog::{self, Action, Catalog, JobTask, NewJob};
+use embergrid_base::row::rolling_file::VerifySettings;
+use embergrid_catalog::{Action, Catalog, JobTask, NewJob};
+use embergrid_types::{MapId, Result, shown_name};
 
 use crate::{Caller, Context, Handle, Service};
 
@@ -39,7 +37,11 @@ fn settings(catalog: &Catalog, map: MapId) -> VerifySettings {
 }
 
 /// The report of a job, if it is a verification. It quotes rows, so only a caller who may read them gets it.
-pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &catalog::Job) -> Option<Verification> {
+pub(super) fn report(
+    catalog: &Catalog,
+    caller: &Caller,
+    job: &embergrid_catalog::Job,
+) -> Option<Verification> {
     let JobTask::Verify { sample } = job.task else { return None };
     if !caller.may(Action::Read(&job.map_name)) {
         return None;

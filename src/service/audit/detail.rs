@@ -4,12 +4,9 @@
 use embergrid_api::resource::{
     Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
 };
-use embergrid_base::types::{Digest, JobId, Timestamp};
-
-use embergrid_core::{
-    catalog::{Binding, Catalog, RowUpdate},
-    expr::{Predicate, mask_literals},
-};
+use embergrid_catalog::{Binding, Catalog, RowUpdate};
+use embergrid_definitions::expr::{Predicate, mask_literals};
+use embergrid_types::{Digest, JobId, Timestamp};
 
 /// The rows that a condition selects. The condition must have compiled.
 pub(crate) fn rows(condition: Option<&str>) -> String {

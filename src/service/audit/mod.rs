@@ -12,16 +12,15 @@ mod record;
 
 use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
+use embergrid_node::runtime::{Grid, TokenRequest};
+use embergrid_types::{Error, Result, Timestamp};
 use parking_lot::Mutex;
 
+use self::{file::RotatingFile, pending::Pending};
 pub(super) use self::{
     recent::serve,
     record::{Actor, Record},
 };
-
-use self::{file::RotatingFile, pending::Pending};
-use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_node::runtime::{Grid, TokenRequest};
 
 /// Identical refusals and scans within this interval share a line.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);

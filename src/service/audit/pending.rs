@@ -75,8 +75,9 @@ impl Pending {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{Class, Error};
+
     use super::*;
-    use embergrid_base::types::{Class, Error};
 
     fn refusal(user: &str, map: usize) -> Record {
         let error = Error::new(Class::Denied, "");

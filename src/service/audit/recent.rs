@@ -5,17 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde::{Deserialize, Serialize};
-
-use super::file;
-use crate::{Context, Handle, Service, offload::always_offload, peers::REPORT_TIMEOUT};
 use embergrid_api::{
     admin::GetAudit,
     report::activity::{AuditLine, AuditLog, NodeAuditLine},
 };
-use embergrid_base::types::{Error, Result, Timestamp};
-
 use embergrid_net::{Call, Lane, Net};
+use embergrid_types::{Error, Result, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::file;
+use crate::{Context, Handle, Service, offload::always_offload, peers::REPORT_TIMEOUT};
 
 /// The most lines of one request.
 const MAX_LINES: usize = 1_000;

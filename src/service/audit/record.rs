@@ -2,9 +2,8 @@
 
 use std::net::IpAddr;
 
+use embergrid_types::{Error, Timestamp};
 use serde_json::json;
-
-use embergrid_base::types::{Error, Timestamp};
 
 /// The maximum length of a text, in characters: more than a statement, a job or a list of grants may have. It
 /// bounds invalid names.

@@ -22,12 +22,12 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use embergrid_api::admin::{AbortRestore, Done};
-use embergrid_base::types::{Error, MapId, PartitionId, Result, Seq, Timestamp, codec, shown_name};
+use embergrid_catalog::{Accounts, Action, Command, MapTarget, RestoreStep};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply, RestoreRequest};
 use embergrid_control::MetadataJson;
-use embergrid_core::catalog::{Accounts, Action, Command, MapTarget, RestoreStep};
 use embergrid_net::Net;
 use embergrid_node::runtime::{Block, Grid};
+use embergrid_types::{Error, MapId, PartitionId, Result, Seq, Timestamp, codec, shown_name};
 use futures_util::{
     FutureExt, StreamExt,
     stream::{BoxStream, try_unfold},

@@ -6,13 +6,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::types::{Class, Digest, Error, MapId, PartitionId, Result, Seq, codec};
+use embergrid_catalog::{Catalog, supervisor::MemoryOwner};
 use embergrid_control::MetadataJson;
-use embergrid_core::{catalog::Catalog, partition::MapView};
+use embergrid_core::partition::MapView;
 use embergrid_node::{
-    budget::{Owner, Reservation, Tenant},
+    budget::{Reservation, Tenant},
     runtime::{BackupCursor, BackupPage, Grid},
 };
+use embergrid_types::{Class, Digest, Error, MapId, PartitionId, Result, Seq, codec};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -135,7 +136,7 @@ impl Backup {
             self.file_memory = None;
             let bytes = model.map_or(0, |(_, bytes)| bytes as usize);
             self.file_memory =
-                Some(self.grid.budget().reserve_accepted(Owner::Queries, self.tenant, bytes)?);
+                Some(self.grid.budget().reserve_accepted(MemoryOwner::Queries, self.tenant, bytes)?);
             let read = match model {
                 Some((digest, _)) => self.read_model(digest).await?,
                 None if self.partition.0 < self.grid.partition_count() => self.read_partition().await?,

@@ -8,18 +8,18 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use embergrid_base::types::{Error, MapId, PartitionId, Result, Seq};
+use embergrid_catalog::{Accounts, Command, MapTarget, RestoreStep, Restoring, supervisor::MemoryOwner};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply, RestoreRequest};
 use embergrid_control::MetadataJson;
 use embergrid_core::{
-    catalog::{Accounts, Command, MapTarget, RestoreStep, Restoring},
     partition::{Renumbering, Watermark, restored_partitions},
     store::Record,
 };
 use embergrid_node::{
-    budget::{Owner, Reservation, Tenant},
+    budget::{Reservation, Tenant},
     runtime::{Block, Grid},
 };
+use embergrid_types::{Error, MapId, PartitionId, Result, Seq};
 use futures_util::{TryStreamExt, future::join_all, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +103,7 @@ struct Open {
 impl Restore {
     pub(crate) fn new(grid: Grid, model_bytes: usize, target: Option<MapTarget>) -> Self {
         Restore {
-            memory: grid.budget().reservation(Owner::Requests, Tenant::ANONYMOUS),
+            memory: grid.budget().reservation(MemoryOwner::Requests, Tenant::ANONYMOUS),
             grid,
             model_bytes,
             target,

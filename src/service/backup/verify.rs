@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::RowRef,
-    types::{Digest, Error, MapId, Result, Timestamp},
-};
+use embergrid_base::row::RowRef;
+use embergrid_types::{Digest, Error, MapId, Result, Timestamp};
 
 use super::{METADATA, Summary, invalid, next_block, partition_of};
 

@@ -2,17 +2,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{Context, Handle, Service, audit::detail, parameters::bind_field};
 use embergrid_api::{
     admin::{self, BacktestReport},
-    report::{comparison::Comparison, job::Job},
+    report::{
+        comparison::Comparison,
+        job::{Job, JobState},
+    },
     resource::{Json, rollout::CandidateSource},
 };
-use embergrid_base::types::{Digest, Error, JobId, PartitionId, Result};
-use embergrid_core::{
-    catalog::{Action, Catalog, JobState, JobTask, Need, NewJob},
-    comparison::Backtest,
-};
+use embergrid_catalog::{Action, Catalog, JobTask, Need, NewJob};
+use embergrid_core::comparison::Backtest;
+use embergrid_types::{Digest, Error, JobId, PartitionId, Result};
+
+use crate::{Context, Handle, Service, audit::detail, parameters::bind_field};
 
 impl Handle<admin::Backtest> for Service {
     async fn handle(&self, cx: &mut Context, request: admin::Backtest) -> Result<Job> {

@@ -1,16 +1,14 @@
 //! The comparison on live writes: the sum of the nodes' shadows.
 
-use serde::{Deserialize, Serialize};
-
-use crate::{Context, Handle, Service, peers::CALL_TIMEOUT};
 use embergrid_api::{admin::Compare, report::comparison::Comparison};
-use embergrid_base::{
-    row::Expiry,
-    types::{Error, Result},
-};
+use embergrid_base::row::Expiry;
 use embergrid_core::comparison::{Pairing, Summary};
 use embergrid_net::{Call, Lane, Net};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::{Context, Handle, Service, peers::CALL_TIMEOUT};
 
 /// Asks a node for its summary of a candidate.
 #[derive(Debug, Serialize, Deserialize)]

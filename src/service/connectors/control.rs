@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::{Context, Handle, Service};
 use embergrid_api::{
     admin::{Get, GetConnector, ListConnectors, PauseConnector, ResetConnector, Resources, ResumeConnector},
     resource::{
@@ -10,10 +9,12 @@ use embergrid_api::{
         sink::SinkSpec, source::SourceSpec,
     },
 };
-use embergrid_base::types::{ConnectorId, Result, shown_name};
-use embergrid_core::catalog::{
+use embergrid_catalog::{
     Catalog, ChangeSet, Command, ConnectorCommand, RunState, SinkStart, UserId, kind_named,
 };
+use embergrid_types::{ConnectorId, Result, shown_name};
+
+use crate::{Context, Handle, Service};
 
 /// The longest wait for connectors to find their first position.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(15);

@@ -14,16 +14,15 @@ mod status;
 
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 
-use futures_util::future::BoxFuture;
-use serde::{Deserialize, Serialize};
-
 use embergrid_api::{
     admin::{Retried, RetryConnector},
     resource::{connector::ConnectorLag, warning::Warning},
 };
-use embergrid_base::types::{ConnectorId, Result, SplitId};
-use embergrid_core::catalog::{Catalog, Source, UserId};
+use embergrid_catalog::{Catalog, Source, UserId};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{ConnectorId, Result, SplitId};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 /// The connectors of one node. It must not keep the [`Grid`] alive.
 pub trait ConnectorHost: Debug + Send + Sync {

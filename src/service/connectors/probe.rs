@@ -2,22 +2,20 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
+use embergrid_api::resource::{
+    Applied, Json, Spec,
+    connection::{ConnectionSpec, FilesConnection},
+};
+use embergrid_catalog::{Catalog, ChangeSet, Command, Source};
+use embergrid_core::binding::admit;
+use embergrid_net::{Call, Lane, Net};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{CatalogVersion, Class, Error, NodeId, Result};
 use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectorHost, Probe, control::is_connector};
 use crate::{Caller, Service, offload::offload};
-use embergrid_api::resource::{
-    Applied, Json, Spec,
-    connection::{ConnectionSpec, FilesConnection},
-};
-use embergrid_base::types::{CatalogVersion, Class, Error, NodeId, Result};
-use embergrid_core::{
-    binding::admit,
-    catalog::{Catalog, ChangeSet, Command, Source},
-};
-use embergrid_net::{Call, Lane, Net};
-use embergrid_node::runtime::Grid;
 
 /// The time limit of one probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);

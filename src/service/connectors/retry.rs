@@ -2,18 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
-
-use super::ConnectorHost;
-use crate::{Context, Handle, Service};
 use embergrid_api::{
     admin::{Retried, RetryConnector},
     resource::connector::ConnectorAction,
 };
-use embergrid_base::types::{CatalogVersion, Error, Result};
-use embergrid_core::catalog::UserId;
+use embergrid_catalog::UserId;
 use embergrid_net::{Call, Lane, Net};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{CatalogVersion, Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::ConnectorHost;
+use crate::{Context, Handle, Service};
 
 /// The time limit of a call, which may wait for another and then for a slow page of letters.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);

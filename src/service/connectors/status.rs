@@ -2,6 +2,14 @@
 
 use std::{collections::BTreeMap, ops::Add, sync::Arc, time::Duration};
 
+use embergrid_api::resource::{
+    Json, Resource,
+    connector::{ConnectorLag, ConnectorState, ConnectorStatus},
+    warning::{Warning, WarningKind},
+};
+use embergrid_catalog::{Action, Catalog, Connector, RunState};
+use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
+use embergrid_types::{ConnectorId, MapId, NodeId, Result};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 
@@ -10,14 +18,6 @@ use super::{
     control::{is_connector, is_seeking, no_position},
 };
 use crate::{Caller, Service, size::size};
-use embergrid_api::resource::{
-    Json, Resource,
-    connector::{ConnectorLag, ConnectorState, ConnectorStatus},
-    warning::{Warning, WarningKind},
-};
-use embergrid_base::types::{ConnectorId, MapId, NodeId, Result};
-use embergrid_core::catalog::{Action, Catalog, Connector, RunState};
-use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
 
 /// The time limit for a node's report, and for a count of dead letters. A status is shown without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -262,8 +262,9 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::SplitId;
+
     use super::*;
-    use embergrid_base::types::SplitId;
 
     fn task(split: u64, seconds: f64) -> TaskReport {
         TaskReport {

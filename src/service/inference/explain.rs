@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::{Caller, Service};
 use embergrid_api::report::explanation::Explanation;
-use embergrid_base::types::{Key, Result, unversioned};
-use embergrid_core::{
-    catalog::{Action, ModelVersion},
-    partition::MapView,
-};
+use embergrid_catalog::{Action, ModelVersion};
+use embergrid_core::partition::MapView;
 use embergrid_node::runtime::RowsToExplain;
+use embergrid_types::{Key, Result, unversioned};
+
+use crate::{Caller, Service};
 
 impl Service {
     /// Selects a version for [`explain`](Self::explain) by `name`, `name@alias` or `name@1`.

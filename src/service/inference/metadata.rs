@@ -1,15 +1,16 @@
 //! Metadata of the server and of a model version.
 
-use super::{select, tensor::datatype};
-use crate::{Caller, Service};
-use embergrid_base::types::{Result, unversioned};
+use embergrid_catalog::{Action, ElementKind, ModelVersion};
 use embergrid_client::wire::inference::{
     DataType, ModelConfig, ModelInput, ModelMetadataResponse, ModelOutput, ServerMetadataResponse,
     model_metadata_response::TensorMetadata,
 };
-use embergrid_core::catalog::{Action, ElementKind, ModelVersion};
 use embergrid_engine::{Dim, Port};
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Result, unversioned};
+
+use super::{select, tensor::datatype};
+use crate::{Caller, Service};
 
 const SERVER: &str = "embergrid";
 const EXTENSIONS: [&str; 4] = ["binary_tensor_data", "model_configuration", "model_repository", "statistics"];

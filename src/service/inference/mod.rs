@@ -10,14 +10,14 @@ pub mod tensor;
 
 use std::sync::Arc;
 
-pub use self::metadata::server_metadata;
-
-use self::tensor::datatype;
-use crate::{Caller, Service};
-use embergrid_base::types::{Error, Result, shown_name, unversioned};
-use embergrid_core::catalog::{Action, ElementKind, ModelVersion};
+use embergrid_catalog::{Action, ElementKind, ModelVersion};
 use embergrid_engine::{Data, Tensor};
 use embergrid_node::{budget::Reservation, runtime::Grid};
+use embergrid_types::{Error, Result, shown_name, unversioned};
+
+pub use self::metadata::server_metadata;
+use self::tensor::datatype;
+use crate::{Caller, Service};
 
 /// The maximum number of elements in one input.
 const MAX_ELEMENTS: usize = 1 << 23;

@@ -3,16 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::row::Schema;
+use embergrid_catalog::{Action, ModelVersion};
+use embergrid_core::binding::Scores;
+use embergrid_types::{Result, unversioned};
 
 use crate::{Caller, Service};
-use embergrid_base::{
-    row::Schema,
-    types::{Result, unversioned},
-};
-use embergrid_core::{
-    binding::Scores,
-    catalog::{Action, ModelVersion},
-};
 
 impl Service {
     /// Selects a version for [`predict`](Self::predict) by `name`, `name@alias` or `name@1`.

@@ -2,16 +2,17 @@
 
 use std::{convert::Infallible, sync::Arc};
 
-use super::select;
-use crate::{Caller, Service};
-use embergrid_base::types::{Error, Result, unversioned};
+use embergrid_catalog::{Action, ModelVersion};
 use embergrid_client::wire::inference::{
     InferStatistics, ModelStatistics, ModelStatisticsResponse, StatisticDuration,
     repository_index_response::ModelIndex,
 };
-use embergrid_core::catalog::{Action, ModelVersion};
 use embergrid_net::telemetry::ModelTotals;
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result, unversioned};
+
+use super::select;
+use crate::{Caller, Service};
 
 /// The versions that the caller may see.
 fn visible(grid: &Grid, caller: &Caller) -> Vec<Arc<ModelVersion>> {

@@ -1,8 +1,8 @@
 //! Binary tensors: little-endian elements in row-major order. Each string has a 4-byte length prefix.
 
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::ElementKind;
+use embergrid_catalog::ElementKind;
 use embergrid_engine::{Data, Tensor};
+use embergrid_types::{Error, Result};
 
 /// The protocol's name of a type.
 pub fn datatype(kind: ElementKind) -> &'static str {

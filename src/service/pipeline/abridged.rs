@@ -28,10 +28,8 @@ pub(super) fn abridged(schema: &Schema, record: &Record) -> Option<Record> {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::{
-        row::{Column, Editor, RowRef},
-        types::SchemaId,
-    };
+    use embergrid_base::row::{Column, Editor, RowRef};
+    use embergrid_types::SchemaId;
 
     use super::*;
 

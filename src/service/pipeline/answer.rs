@@ -1,7 +1,5 @@
 //! The pipeline's answers, and the sink that converts them to a protocol's format.
 
-use super::{abridged::abridged, encoding, written::ReplyEncoder};
-use embergrid_base::types::{CallError, Error, Now, Result, WindowKey};
 use embergrid_client::wire::{
     Element, Packed, TAG,
     v1::{self, reply},
@@ -10,6 +8,9 @@ use embergrid_core::{
     partition::{MapView, Outcome, View},
     store::Record,
 };
+use embergrid_types::{CallError, Error, Now, Result, WindowKey};
+
+use super::{abridged::abridged, encoding, written::ReplyEncoder};
 
 /// The answer to one operation.
 #[derive(Debug)]

@@ -6,6 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::load::{Attempt, Load, assign_turns, date_batch};
+use embergrid_client::wire::v1::op::Verb;
+use embergrid_core::partition::MapView;
+use embergrid_node::runtime::RetryBudget;
+use embergrid_types::{CallError, Class, Error, Key, PartitionId, Result, SessionId, Turn};
 use tokio::{task::yield_now, time::sleep};
 
 use super::{
@@ -20,13 +25,6 @@ use crate::{
     service::Service,
     throttle::Permit,
 };
-use embergrid_base::{
-    load::{Attempt, Load, assign_turns, date_batch},
-    types::{CallError, Class, Error, Key, PartitionId, Result, SessionId, Turn},
-};
-use embergrid_client::wire::v1::op::Verb;
-use embergrid_core::partition::MapView;
-use embergrid_node::runtime::RetryBudget;
 
 /// One operation of a bulk request.
 #[derive(Clone, Debug)]

@@ -1,16 +1,13 @@
 //! Protobuf encoding of answers, and decoding of answers from other nodes.
 
 use bytes::Bytes;
-
-use embergrid_base::{
-    row::{RowRef, Scalar, Schema},
-    types::{BindingId, Key, Result, RowVersion},
-};
+use embergrid_base::row::{RowRef, Scalar, Schema};
 use embergrid_client::wire::v1::{self, reply};
 use embergrid_core::{
     partition::{Cause, MapView, Outcome},
     store::{self, Parts, Record},
 };
+use embergrid_types::{BindingId, Key, Result, RowVersion};
 
 /// Encodes the decisions of the row that a write has stored.
 pub fn decisions(map: &MapView, outcome: &Outcome) -> Vec<v1::DecisionValue> {

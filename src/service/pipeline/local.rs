@@ -9,13 +9,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use slab::Slab;
-
-use super::{
-    answer::{Answer, AnswerSink},
-    operation::{BatchEnv, Checked, LastUpdate, Operation, no_map},
-};
-use embergrid_base::types::{Class, Error, Key, MapId, PartitionId, Result};
+use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
     partition::{MapView, Op, Request, View},
@@ -23,8 +17,15 @@ use embergrid_core::{
 };
 use embergrid_net::telemetry::{Kind, MapLabel, Outcome, Tally};
 use embergrid_node::{
-    budget::{Owner, Reservation, Tenant},
+    budget::{Reservation, Tenant},
     runtime::{Connection, Grid, Reply},
+};
+use embergrid_types::{Class, Error, Key, MapId, PartitionId, Result};
+use slab::Slab;
+
+use super::{
+    answer::{Answer, AnswerSink},
+    operation::{BatchEnv, Checked, LastUpdate, Operation, no_map},
 };
 
 /// Copies of shorter rows are not reserved.
@@ -188,7 +189,8 @@ impl LocalExecutor {
         if stored <= SHORT_ROW_BYTES {
             return Ok(None);
         }
-        let reserve = || self.grid.budget().reserve(Owner::Requests, self.tenant, 2 * stored).map(Box::new);
+        let reserve =
+            || self.grid.budget().reserve(MemoryOwner::Requests, self.tenant, 2 * stored).map(Box::new);
         let copies = copies_row(op).then(reserve).transpose()?;
         if returns_row(op) {
             self.reserve_answer(stored)?;

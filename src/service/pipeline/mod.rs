@@ -28,6 +28,11 @@ use std::{
     time::Duration,
 };
 
+use embergrid_client::wire::v1::op::Verb;
+use embergrid_core::{partition::View, worker::Primaries};
+use embergrid_node::runtime::{Grid, Queue};
+use embergrid_types::{Error, Result, SessionId};
+
 pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
     bulk::{Bulk, BulkBuilder, BulkOperation},
@@ -40,7 +45,6 @@ pub use self::{
     encoding::{decisions, named_scores, record, stored, unscored},
     single::{Done, WriteOptions},
 };
-
 use self::{forward::Forwarder, local::LocalExecutor, operation::BatchEnv, permissions::Permissions};
 use super::{
     Limits,
@@ -49,10 +53,6 @@ use super::{
     peers::CALL_TIMEOUT,
     throttle::passes,
 };
-use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_client::wire::v1::op::Verb;
-use embergrid_core::partition::View;
-use embergrid_node::runtime::{Grid, Primaries, Queue};
 
 /// Backpressure threshold: no further operation is executed while unsent answers exceed this size.
 pub const ANSWER_BYTES: usize = 256 << 10;

@@ -2,29 +2,27 @@
 
 use std::sync::{Arc, Weak};
 
-use prost::{DecodeError, Message};
-
-use super::window_keys;
-use crate::{bind_encoded, idempotency::KeyedWrite};
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::{
-    row::{self, MAX_ROW_BYTES, Patch, RowRef},
-    types::{
-        Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp,
-        WindowKey,
-    },
+    row,
+    row::{MAX_ROW_BYTES, Patch, RowRef},
 };
+use embergrid_catalog::{Invocation, UserId};
 use embergrid_client::wire::{
     Element, MAX_EXECUTE_BYTES, OpRef, check_cluster,
     v1::{self, op::Verb},
 };
-use embergrid_core::{
-    catalog::{Invocation, UserId},
-    expr::Update,
-    partition::{MapView, Op, Origin, PutMode, Request, Ttl, View},
-};
+use embergrid_core::partition::{MapView, Op, Origin, PutMode, Request, Ttl, View};
+use embergrid_definitions::expr::Update;
 use embergrid_net::telemetry::Kind;
 use embergrid_node::runtime::Grid;
+use embergrid_types::{
+    Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, WindowKey,
+};
+use prost::{DecodeError, Message};
+
+use super::window_keys;
+use crate::{bind_encoded, idempotency::KeyedWrite};
 
 /// The memory that a parsed update uses per byte of its text.
 const PARSED_BYTES: usize = 16;

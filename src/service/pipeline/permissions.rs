@@ -1,11 +1,13 @@
 //! Checks a client's permissions on the rows of each map.
 
+use embergrid_catalog::Action;
+use embergrid_client::wire::v1::{PutMode, op::Verb};
+use embergrid_core::partition::View;
+use embergrid_node::runtime::Grid;
+use embergrid_types::{MapId, Result};
+
 use super::operation::{Operation, no_map};
 use crate::access::Caller;
-use embergrid_base::types::{MapId, Result};
-use embergrid_client::wire::v1::{PutMode, op::Verb};
-use embergrid_core::{catalog::Action, partition::View};
-use embergrid_node::runtime::Grid;
 
 /// The permissions of one client. They do not change during the life of its streams.
 pub(super) struct Permissions {
@@ -179,8 +181,9 @@ fn withhold(verb: &mut Verb) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_client::wire::v1;
+
+    use super::*;
 
     #[test]
     fn whatever_depends_on_the_row_that_is_there_takes_the_right_to_read() {

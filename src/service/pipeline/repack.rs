@@ -1,11 +1,9 @@
 //! Puts whose map gains a column while their request is in progress.
 
-use embergrid_base::{
-    row::{RowRef, added_since, outdated_row, with_scores, written_under},
-    types::Result,
-};
+use embergrid_base::row::{RowRef, added_since, outdated_row, with_scores, written_under};
 use embergrid_client::wire::v1::{PutOp, op::Verb};
 use embergrid_core::partition::{MapView, View};
+use embergrid_types::Result;
 
 use super::{AnswerSink, Batch, Operation};
 

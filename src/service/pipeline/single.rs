@@ -2,17 +2,17 @@
 
 use std::{future::poll_fn, time::Duration};
 
-use tokio::time::timeout;
-
-use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
-use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
-use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
 use embergrid_client::wire::v1::{self, op::Verb, reply};
 use embergrid_core::{
     partition::{MapView, Outcome, View},
     store::Record,
 };
 use embergrid_node::runtime::{Grid, RetryBudget};
+use embergrid_types::{CallError, Class, Error, Key, Result, SessionId};
+use tokio::time::timeout;
+
+use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
+use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
 
 /// Time limit for the retries of an operation without a deadline.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
@@ -303,10 +303,10 @@ pub(super) fn unexpected() -> Error {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_base::row::{Column, Kind, outdated_row, schema_file::MapFile};
+
     use super::*;
     use crate::fixtures::view_of;
-    use embergrid_base::row::{Column, Kind, outdated_row};
-    use embergrid_core::catalog::MapFile;
 
     #[test]
     fn a_write_that_may_have_taken_effect_is_not_refused_as_overloaded() {

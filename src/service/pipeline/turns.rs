@@ -8,13 +8,12 @@ use std::{
     time::Duration,
 };
 
+use embergrid_types::MapId;
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
-
-use embergrid_base::types::MapId;
 
 /// The longest turn. A window that waits for a silent node must not hold up those for other partitions.
 const MAX_TURN: Duration = Duration::from_secs(1);

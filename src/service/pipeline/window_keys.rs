@@ -6,10 +6,10 @@
 
 use std::cell::LazyCell;
 
-use embergrid_base::types::{Key, Result, Turn, WindowKey};
 use embergrid_client::wire::v1;
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::Grid;
+use embergrid_types::{Key, Result, Turn, WindowKey};
 
 /// A window key as clients and puts have it; none if the map has no such section.
 pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<WindowKey> {

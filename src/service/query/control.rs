@@ -2,6 +2,13 @@
 
 use std::cmp::Reverse;
 
+use embergrid_api::{
+    admin::{CancelQuery, ListQueries},
+    report::query::{QueryList, RunningQuery},
+};
+use embergrid_catalog::{Action, UserId};
+use embergrid_net::{Call, Net};
+use embergrid_types::{Error, Result, count};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -9,13 +16,6 @@ use super::{
     running::{QueryId, Running},
 };
 use crate::{Caller, Context, Handle, Service, offload::offload, peers::REPORT_TIMEOUT};
-use embergrid_api::{
-    admin::{CancelQuery, ListQueries},
-    report::query::{QueryList, RunningQuery},
-};
-use embergrid_base::types::{Error, Result, count};
-use embergrid_core::catalog::{Action, UserId};
-use embergrid_net::{Call, Net};
 
 /// The most queries of one node in a listing.
 const MAX_LISTED: usize = 100;

@@ -2,6 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_api::report::query::QueryKind;
+use embergrid_catalog::{Action, Map};
+use embergrid_core::{filter::RowFilter, partition::MapView, store::Record};
+use embergrid_definitions::expr::{Predicate, StepBudget};
+use embergrid_types::{BindingId, Class, Error, MapId, Result, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -10,15 +15,6 @@ use super::{
     task::within_time_limit,
 };
 use crate::{Caller, Service, audit::detail, size::size};
-use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{BindingId, Class, Error, MapId, Result, Timestamp, shown_name};
-use embergrid_core::{
-    catalog::{Action, Map},
-    expr::{Predicate, StepBudget},
-    filter::RowFilter,
-    partition::MapView,
-    store::Record,
-};
 
 /// The longest time by which [`Service::try_condition`] delays the start of a job.
 const TRIAL_TIME: Duration = Duration::from_secs(2);

@@ -2,11 +2,10 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use embergrid_core::query::ScanCursor;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
-
-use embergrid_core::query::ScanCursor;
 
 const MAX_CURSORS: usize = 1_024;
 /// So many stay whatever their size: without its cursor, a scan sorts the partition again for each page.
@@ -68,8 +67,9 @@ pub(super) fn discard(cursor: ScanCursor) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_core::store::Record;
+
+    use super::*;
 
     #[tokio::test]
     async fn the_newest_cursors_stay_while_they_fit_and_a_few_always() {

@@ -7,6 +7,13 @@
 
 use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
 
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_control::task_error;
+use embergrid_node::{
+    budget::Reservation,
+    runtime::{FanOut, Grid},
+};
+use embergrid_types::{Error, NodeId, PartitionId, Result};
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
@@ -18,12 +25,6 @@ use super::{
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
 };
 use crate::{Caller, Service, gather::RETRY_FOR, peers::CALL_TIMEOUT};
-use embergrid_base::types::{Error, NodeId, PartitionId, Result};
-use embergrid_control::task_error;
-use embergrid_node::{
-    budget::{Owner, Reservation},
-    runtime::{FanOut, Grid},
-};
 
 /// The memory of a query without pages: its tasks, its positions and a usual plan.
 const BASE_BYTES: usize = 32 << 10;
@@ -82,7 +83,7 @@ impl<S: Scanner> DistributedScan<S> {
         };
         let mut fan_out = FanOut::new(partitions, RETRY_FOR);
         let mut scan = DistributedScan {
-            memory: grid.budget().reservation(Owner::Queries, caller.tenant()),
+            memory: grid.budget().reservation(MemoryOwner::Queries, caller.tenant()),
             scan_bytes: 0,
             request_bytes: 0,
             is_streaming: false,

@@ -5,12 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_types::{Error, Result};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
 };
-
-use embergrid_base::types::{Error, Result};
 
 /// The maximum number of concurrent key scans on a node.
 const MAX_RUNNING: usize = 2;
@@ -41,8 +40,9 @@ impl KeyScans {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Class;
+
     use super::*;
-    use embergrid_base::types::Class;
 
     #[tokio::test]
     async fn a_scan_beyond_the_limit_waits_or_is_refused() {

@@ -2,13 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_base::row::{Found, KeyLookup};
+use embergrid_core::partition::MapView;
+use embergrid_types::{Error, Key, Result};
+
 use super::{Query, RowForm};
 use crate::{Caller, Service, no_row, rows};
-use embergrid_base::{
-    row::{Found, KeyLookup},
-    types::{Error, Key, Result},
-};
-use embergrid_core::partition::MapView;
 
 /// The time limit for a scan to wait for admission.
 const MAX_WAIT: Duration = Duration::from_secs(10);

@@ -6,6 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::row::{Parameter, Parameters, RowRef, Scalar, require_affinity};
+use embergrid_catalog::Map;
+use embergrid_node::{budget::Reservation, runtime::Grid};
+use embergrid_types::{Error, Key, MapId, PartitionId, Result, check_name, shown_name};
 use futures_util::{TryFutureExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +20,6 @@ use crate::{
     no_row,
     pipeline::{check_key, no_map},
 };
-use embergrid_base::{
-    row::{Parameter, Parameters, RowRef, Scalar, require_affinity},
-    types::{Error, Key, MapId, PartitionId, Result, check_name, shown_name},
-};
-use embergrid_core::catalog::Map;
-use embergrid_node::{budget::Reservation, runtime::Grid};
 
 /// The most lookups of a statement.
 const MAX_LOOKUPS: usize = 16;

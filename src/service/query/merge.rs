@@ -3,6 +3,12 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use embergrid_control::task_error;
+use embergrid_core::{
+    partition::MapView,
+    query::{Batch, Merger},
+};
+use embergrid_types::{Error, Result};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{BoxStream, empty},
@@ -20,12 +26,6 @@ use crate::{
     Caller, Service,
     offload::{INLINE_BYTES, offload},
     stream::{self, fault},
-};
-use embergrid_base::types::{Error, Result};
-use embergrid_control::task_error;
-use embergrid_core::{
-    partition::MapView,
-    query::{Batch, Merger},
 };
 
 /// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need

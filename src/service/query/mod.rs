@@ -27,15 +27,16 @@ mod task;
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Action, supervisor::MemoryOwner};
+use embergrid_client::wire::v1;
+use embergrid_core::partition::MapView;
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
+use embergrid_types::Result;
 use futures_util::stream::BoxStream;
 
 pub(super) use self::key_scans::KeyScans;
 pub(crate) use self::keys::complete_key;
-pub use self::{
-    selection::RowForm,
-    sql::{RowLookup, SqlQuery, SqlResult},
-};
-
 use self::{
     count::Count,
     cursors::Cursors,
@@ -48,12 +49,11 @@ use self::{
     selection::{RowScan, Selection, SelectionSpec},
     statement_cache::StatementCache,
 };
+pub use self::{
+    selection::RowForm,
+    sql::{RowLookup, SqlQuery, SqlResult},
+};
 use crate::{Caller, Service, audit::detail, gather, stream};
-use embergrid_base::types::Result;
-use embergrid_client::wire::v1;
-use embergrid_core::{catalog::Action, partition::MapView};
-use embergrid_net::Net;
-use embergrid_node::{budget::Owner, runtime::Grid};
 
 /// The state that all scans at a node share.
 #[derive(Clone, Default)]
@@ -65,7 +65,7 @@ pub(crate) struct Scans {
 
 /// The size to aim at for all pages of a node, and for all its cursors. Both fit on a full node.
 fn allowance(grid: &Grid) -> usize {
-    grid.budget().floor(Owner::Queries) / 4
+    grid.budget().floor(MemoryOwner::Queries) / 4
 }
 
 /// Reads pages and lookups for other nodes, and lists and cancels queries for them, from now on.

@@ -93,8 +93,9 @@ impl Drop for OpenQuery {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use embergrid_api::report::query::QueryKind;
+
+    use super::*;
 
     fn begin(queries: &OpenQueries, max_bytes: usize) -> OpenQuery {
         let subject = Subject {

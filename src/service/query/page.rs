@@ -7,6 +7,15 @@ use std::{
     thread,
 };
 
+use embergrid_catalog::supervisor::MemoryOwner;
+use embergrid_core::query::ScanCursor;
+use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
+use embergrid_net::{Call, Net};
+use embergrid_node::{
+    budget::{FREE_BYTES, Tenant},
+    runtime::Grid,
+};
+use embergrid_types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -16,16 +25,6 @@ use super::{
     scanner::{CompiledScan, Finished, LocalNode, PageSize, Scanner},
 };
 use crate::offload::{offload_with, permit_per_core};
-use embergrid_base::types::{CatalogVersion, Error, Key, MapId, PartitionId, Result};
-use embergrid_core::{
-    expr::{StepBudget, TURN_STEPS},
-    query::ScanCursor,
-};
-use embergrid_net::{Call, Net};
-use embergrid_node::{
-    budget::{FREE_BYTES, Owner, Tenant},
-    runtime::Grid,
-};
 
 /// The most turns for one page. Only between pages does a query make way for others, or notice that its
 /// client has gone.
@@ -102,7 +101,7 @@ pub(super) fn serve<S: Scanner>(grid: &Grid, net: &Net, scans: &Scans) {
             // The parameters, such as looked-up values, exist twice while the page is read: in the request
             // and in the plan.
             let memory =
-                grid.budget().reservation(Owner::Queries, Tenant::ANONYMOUS).with_allowance(FREE_BYTES);
+                grid.budget().reservation(MemoryOwner::Queries, Tenant::ANONYMOUS).with_allowance(FREE_BYTES);
             memory.take(2 * S::compile_bytes(&request.spec))?;
 
             grid.adopt(request.catalog).await?;

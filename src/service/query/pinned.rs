@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, ModelVersion};
+use embergrid_types::{CatalogVersion, Digest, Error, Result};
 use serde::{Deserialize, Serialize};
-
-use embergrid_base::types::{CatalogVersion, Digest, Error, Result};
-use embergrid_core::catalog::{Catalog, ModelVersion};
 
 /// A model of a statement, as the node that was asked has resolved it.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -3,6 +3,17 @@
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
+use embergrid_base::row::{Builder, Parameter};
+use embergrid_catalog::{Action, Catalog, Map, supervisor::MemoryOwner};
+use embergrid_core::{
+    partition::MapView,
+    query::{Arguments, Context, Plan, Predictor, model_reference},
+    store::Record,
+};
+use embergrid_definitions::expr::{ParsedSelect, Staged};
+use embergrid_node::{budget::FREE_BYTES, runtime::Grid};
+use embergrid_types::{Error, Key, Result, unversioned};
+
 use super::{
     pinned::PinnedModel,
     scanner::{CompiledScan, Scanner, schema_id},
@@ -10,21 +21,6 @@ use super::{
     sql::{CALL, RowLookup, SqlQuery},
 };
 use crate::{Caller, Service, offload::offload};
-use embergrid_base::{
-    row::{Builder, Parameter},
-    types::{Error, Key, Result, unversioned},
-};
-use embergrid_core::{
-    catalog::{Action, Catalog, Map},
-    expr::{ParsedSelect, Staged},
-    partition::MapView,
-    query::{Arguments, Context, Plan, Predictor, model_reference},
-    store::Record,
-};
-use embergrid_node::{
-    budget::{FREE_BYTES, Owner},
-    runtime::Grid,
-};
 
 /// A compiled `SELECT`.
 pub(super) enum PreparedSelect {
@@ -127,7 +123,7 @@ impl Service {
     ) -> Result<PreparedSelect> {
         // The looked-up values count here until the scan reserves the memory of its plan.
         let memory =
-            self.grid.budget().reservation(Owner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
+            self.grid.budget().reservation(MemoryOwner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
         let catalog = self.grid.catalog();
         let used = used_parameters(&parsed, &lookups, &catalog);
         let arguments = Arguments {

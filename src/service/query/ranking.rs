@@ -6,20 +6,17 @@
 
 use std::sync::Arc;
 
+use embergrid_api::report::query::QueryKind;
+use embergrid_core::{partition::MapView, query::Plan, store::Record};
+use embergrid_definitions::expr::{Predicate, StepBudget};
+use embergrid_types::{Error, Result};
+
 use super::{
     distributed::DistributedScan,
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
     select::{ModelWork, SelectScanner, SelectSpec},
 };
 use crate::{Caller, Service};
-use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::{
-    expr::{Predicate, StepBudget},
-    partition::MapView,
-    query::Plan,
-    store::Record,
-};
 
 /// The most time of models for one query, on all nodes together.
 const MAX_US: u64 = 30_000_000;

@@ -10,13 +10,13 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::report::query::{QueryKind, RunningQuery};
+use embergrid_catalog::User;
+use embergrid_definitions::expr::mask_literals;
+use embergrid_node::runtime::Clock;
+use embergrid_types::{Error, Result, shown_name};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-
-use embergrid_api::report::query::{QueryKind, RunningQuery};
-use embergrid_base::types::{Error, Result, shown_name};
-use embergrid_core::{catalog::User, expr::mask_literals};
-use embergrid_node::runtime::Clock;
 
 /// The longest text in a listing or a log, in characters.
 const MAX_SHOWN_CHARS: usize = 1_000;

@@ -2,20 +2,16 @@
 
 use std::{future::ready, sync::Arc};
 
+use embergrid_api::report::query::QueryKind;
+use embergrid_catalog::Map;
+use embergrid_core::{partition::MapView, query::Access, store::Record};
+use embergrid_definitions::expr::{Predicate, StepBudget, compiled_bytes};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Key, MapId, Result, SchemaId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::Scans;
 use crate::{Service, offload::offload, pipeline::no_map};
-use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{Key, MapId, Result, SchemaId};
-use embergrid_core::{
-    catalog::Map,
-    expr::{Predicate, StepBudget, compiled_bytes},
-    partition::MapView,
-    query::Access,
-    store::Record,
-};
-use embergrid_node::runtime::Grid;
 
 /// Turns rows into pages, at their primary.
 pub(super) trait Scanner: Sized + Send + Sync + 'static {

@@ -9,6 +9,15 @@ use std::{
     },
 };
 
+use embergrid_api::report::query::QueryKind;
+use embergrid_core::{
+    partition::MapView,
+    query::{Arguments, Candidate, Context, Partial, Plan},
+    store::Record,
+};
+use embergrid_definitions::expr::{Predicate, Staged, Statement, StepBudget, compiled_bytes};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -16,15 +25,6 @@ use super::{
     pinned::PinnedModel,
     scanner::{Finished, LocalNode, PageSize, Scanner},
 };
-use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{Error, Key, Result};
-use embergrid_core::{
-    expr::{Predicate, Staged, Statement, StepBudget, compiled_bytes},
-    partition::MapView,
-    query::{Arguments, Candidate, Context, Partial, Plan},
-    store::Record,
-};
-use embergrid_node::runtime::Grid;
 
 /// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be
 /// preempted.

@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_api::report::query::QueryKind;
+use embergrid_client::wire::v1::{self, keyed_row};
+use embergrid_core::{filter::RowFilter, partition::MapView, store::Record};
+use embergrid_definitions::expr::{Predicate, StepBudget};
+use embergrid_net::Raw;
+use embergrid_types::{Key, Result, Timestamp};
 use prost::Message;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -10,16 +16,6 @@ use super::{
     scanner::{LocalNode, PageSize, Scanner},
 };
 use crate::{pipeline::stored, rows};
-use embergrid_api::report::query::QueryKind;
-use embergrid_base::types::{Key, Result, Timestamp};
-use embergrid_client::wire::v1::{self, keyed_row};
-use embergrid_core::{
-    expr::{Predicate, StepBudget},
-    filter::RowFilter,
-    partition::MapView,
-    store::Record,
-};
-use embergrid_net::Raw;
 
 /// The cost of encoding one byte of a selected row, in steps.
 const ENCODE_STEPS: u64 = 4;

@@ -3,6 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_base::row::{Column, Parameters};
+use embergrid_catalog::Action;
+use embergrid_core::{
+    partition::MapView,
+    query::{Batch, Merger, describe, explain, show_tables},
+};
+use embergrid_definitions::expr::{Statement, mask_literals};
+use embergrid_types::{Key, Result};
 use futures_util::{
     StreamExt,
     stream::{BoxStream, empty},
@@ -10,16 +18,6 @@ use futures_util::{
 
 use super::{merge, prepare::PreparedSelect, task::within_time_limit};
 use crate::{Caller, Service};
-use embergrid_base::{
-    row::{Column, Parameters},
-    types::{Key, Result},
-};
-use embergrid_core::{
-    catalog::Action,
-    expr::{Statement, mask_literals},
-    partition::MapView,
-    query::{Batch, Merger, describe, explain, show_tables},
-};
 
 /// The name of the call in the audit log.
 pub(super) const CALL: &str = "Grid/Sql";

@@ -2,10 +2,9 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use embergrid_definitions::expr::{Statement, compiled_bytes};
+use embergrid_types::Result;
 use parking_lot::Mutex;
-
-use embergrid_base::types::Result;
-use embergrid_core::expr::{Statement, compiled_bytes};
 
 /// The most memory of one generation, by [`compiled_bytes`].
 const GENERATION_BYTES: usize = 2 << 20;

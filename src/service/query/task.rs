@@ -3,13 +3,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use embergrid_control::task_error;
+use embergrid_types::{Error, Result};
 use futures_util::{Stream, stream::try_unfold};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::running::Running;
 use crate::{Caller, Limits};
-use embergrid_base::types::{Error, Result};
-use embergrid_control::task_error;
 
 /// The task's end of the stream.
 pub(super) struct QueryClient<T> {

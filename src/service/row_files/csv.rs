@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, Source, WORDS, export};
 use embergrid_base::{
+    load::Fault,
     row::{
         Builder, EmptyKeys, Kind, Scalar, Schema, require_inputs,
         text::{set_elements, set_text},
     },
-    types::{Error, Key, Result, nearest},
 };
+use embergrid_types::{Error, Key, Result, nearest};
+
+use super::{Cell, Cells, Line, Parsed, Record, Records, Shape, Source, WORDS, export};
 
 /// The rows of a CSV file.
 pub(super) struct Lines {

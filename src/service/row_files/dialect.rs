@@ -5,6 +5,8 @@ use std::{
     io::{Chain, Cursor, Read},
 };
 
+use embergrid_base::row::Kind;
+use embergrid_types::{Error, Result, TimeUnit, Timestamp};
 use encoding_rs::Encoding;
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 use jiff::{
@@ -13,10 +15,6 @@ use jiff::{
 };
 
 use super::{Cell, header};
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result, TimeUnit, Timestamp},
-};
 
 /// Common null markers.
 pub const WORDS: [&str; 14] =

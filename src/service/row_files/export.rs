@@ -7,14 +7,12 @@
 use std::{iter, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_base::row::{Column, Kind, Scalar, Schema};
+use embergrid_client::{Description, Row};
+use embergrid_types::{Error, Key, Result};
 use serde::Serialize;
 
 use super::{Cell, Format, csv_line, parquet};
-use embergrid_base::{
-    row::{Column, Kind, Scalar, Schema},
-    types::{Error, Key, Result},
-};
-use embergrid_client::{Description, Row};
 
 pub(super) const AFFINITY: &str = "__affinity";
 /// The column of a row's version, which marks a file as an export.

@@ -3,6 +3,11 @@
 use std::{collections::BTreeMap, io::Cursor, ops::Range, path::Path, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_base::row::{
+    Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, text::set_text,
+};
+use embergrid_node::runtime::{ReferenceFile, RowFile};
+use embergrid_types::{Error, Result, SchemaId, Timestamp, nearest, shown_name};
 use serde_json::value::RawValue;
 
 use super::{
@@ -10,11 +15,6 @@ use super::{
     jsonl::without_bom,
     parquet::{Footer, RandomAccess, Value},
 };
-use embergrid_base::{
-    row::{Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, text::set_text},
-    types::{Error, Result, SchemaId, Timestamp, nearest, shown_name},
-};
-use embergrid_node::runtime::{ReferenceFile, RowFile};
 
 type Take<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<()>;
 /// Sets a column of a row from a cell of the file.

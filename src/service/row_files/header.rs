@@ -5,7 +5,7 @@ use std::{
     io::{self, Read},
 };
 
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// The delimiters that are detected.
 pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";

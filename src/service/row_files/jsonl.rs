@@ -5,13 +5,14 @@ use std::{
     io::{BufRead, BufReader},
 };
 
+use embergrid_base::{
+    load::Fault,
+    row::{EmptyKeys, Shallow, parse_json, read_json_except, require_inputs},
+};
+use embergrid_types::{Error, Key, Result, nearest};
 use serde_json::Value;
 
-use super::{Fault, Line, Parsed, Shape, Source, bounded::Bounded, export};
-use embergrid_base::{
-    row::{EmptyKeys, Shallow, parse_json, read_json_except, require_inputs},
-    types::{Error, Key, Result, nearest},
-};
+use super::{Line, Parsed, Shape, Source, bounded::Bounded, export};
 
 /// The members of a line, without their nested values.
 type Members = BTreeMap<String, Shallow>;

@@ -21,11 +21,9 @@ use std::{
 };
 
 pub use dialect::{Cells, Dialect, WORDS, civil};
-pub use embergrid_base::load::Fault;
-use embergrid_base::{
-    row::{Builder, Schema, Writer},
-    types::{Error, Key, KeyKind, Result},
-};
+use embergrid_base::load::Fault;
+use embergrid_base::row::{Builder, Schema, Writer};
+use embergrid_types::{Error, Key, KeyKind, Result};
 pub use export::{Exporter, VERSION};
 pub use features::take_reference;
 pub use patches::{read_patches, read_patches_path};

@@ -2,11 +2,10 @@
 
 use std::{fs::File, iter, path::Path};
 
+use embergrid_base::row::Patcher;
+use embergrid_types::{Error, Result};
+
 use super::{Format, Line, Lines, Parsed, Shape, Source, csv, jsonl, needs_seek, parquet, unreadable};
-use embergrid_base::{
-    row::Patcher,
-    types::{Error, Result},
-};
 
 /// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The
 /// shape has the [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.

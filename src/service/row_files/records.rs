@@ -7,14 +7,15 @@ use std::{
 };
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
+use embergrid_base::load::Fault;
+use embergrid_types::{Error, Result};
 
 use super::{
-    Dialect, Fault, Source,
+    Dialect, Source,
     bounded::Bounded,
     dialect::Decoded,
     header::{DELIMITERS, column_names},
 };
-use embergrid_base::types::{Error, Result};
 
 /// One cell of a record.
 #[derive(Clone, Copy, Debug, Default)]

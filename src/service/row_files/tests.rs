@@ -1,7 +1,5 @@
-use embergrid_base::{
-    row::{Column, Kind, RowRef, to_json},
-    types::{KeyRef, SchemaId},
-};
+use embergrid_base::row::{Column, Kind, RowRef, to_json};
+use embergrid_types::{KeyRef, SchemaId};
 
 use super::*;
 

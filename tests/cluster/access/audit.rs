@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use embergrid_base::types::Digest;
 use embergrid_client::AccessToken;
+use embergrid_types::Digest;
 use serde_json::{Value, json};
 
 use super::{BINDING, Guarded, MAP, MODEL, admin, audit_file, connect, head};

@@ -1,6 +1,5 @@
 //! Grants: the names and rows that a user must not learn.
 
-use embergrid_base::types::Class;
 use embergrid_client::{
     AccessToken, Subscribe,
     admin::{Backtest, BacktestReport, CancelJob},
@@ -8,6 +7,7 @@ use embergrid_client::{
     wire::{ClientFrame, v1},
 };
 use embergrid_control::FirstAdministrator;
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use super::{BINDING, Guarded, MAP, MODEL, admin, connect};

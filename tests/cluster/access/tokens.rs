@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::Class;
 use embergrid_client::{Client, Subscribe, admin::Apply, resource::Json};
+use embergrid_types::Class;
 use serde_json::{Value, json};
 
 use super::{Guarded, admin, connect};

@@ -1,6 +1,5 @@
 //! Bursts and batches count themselves in the windows of other entities (protocol rules 92 and 93).
 
-use embergrid_base::types::{Key, KeyRef};
 use embergrid_client::{
     Client, Map, Timestamp,
     wire::{
@@ -8,6 +7,7 @@ use embergrid_client::{
         v1::{self, op::Verb},
     },
 };
+use embergrid_types::{Key, KeyRef};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use embergrid_base::types::KeyRef;
+use embergrid_catalog::Durability;
 use embergrid_client::{Key, admin::ResetLost};
-use embergrid_node::runtime::{Durability, Grid, Options};
+use embergrid_node::runtime::{Grid, Options};
+use embergrid_types::KeyRef;
 use serde_json::json;
 
 use super::{edited, numbers, start_with, status};

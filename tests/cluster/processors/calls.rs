@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use embergrid_base::types::KeyRef;
 use embergrid_client::Key;
+use embergrid_types::KeyRef;
 use futures_util::future::join_all;
 
 use super::*;

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use embergrid_base::types::{MapId, PartitionId};
 use embergrid_client::{
     Sql,
     admin::{CancelJob, ResumeJob},
     report::job::{Job, JobState},
 };
 use embergrid_node::runtime::Grid;
+use embergrid_types::{MapId, PartitionId};
 
 use super::*;
 use crate::{jobs_failover::over, node, nodes::soon, proxy::Proxy};

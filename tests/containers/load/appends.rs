@@ -2,13 +2,17 @@
 //! lost: lists to which each element is appended once, where the list is. A caller waits for its answer
 //! before its next one, so its elements are in its order.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use embergrid_base::types::Result;
 use embergrid_client::{Client, Map, Row};
+use embergrid_types::Result;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;

@@ -1,17 +1,20 @@
 //! Many rows that the cluster holds, and callers that overwrite them: the measure of what is left of the
 //! throughput while rows move.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use embergrid_base::types::{Error, Result};
 use embergrid_client::{Client, Map};
+use embergrid_types::{Error, Result};
 use tokio::task::JoinSet;
 
 use super::lasting::{self, value};
-use crate::clock::now;
-use crate::dice::Dice;
+use crate::{clock::now, dice::Dice};
 
 const MAP: &str = "ballast";
 const VALUE_BYTES: usize = 128;

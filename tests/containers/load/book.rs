@@ -1,10 +1,12 @@
 //! How many operations there were, and what the oracles found.
 
-use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Display,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
 
-use embergrid_base::types::{Class, Error, Result};
+use embergrid_types::{Class, Error, Result};
 use parking_lot::Mutex;
 
 use crate::clock::now;

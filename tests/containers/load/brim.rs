@@ -1,11 +1,15 @@
 //! Writes rows up to the memory limit: acknowledged rows are never lost, and removed rows free memory.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
-use embergrid_base::types::{Class, Result};
 use embergrid_client::{Client, Map};
+use embergrid_types::{Class, Result};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 

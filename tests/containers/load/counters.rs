@@ -1,12 +1,10 @@
 //! "A request takes effect at most once, however often it is retried": counters that are raised where they
 //! are come to what their clients were told, and no two clients were told the same.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use embergrid_base::types::Result;
 use embergrid_client::{Client, Map, Row};
+use embergrid_types::Result;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use embergrid_base::types::{Key, RowVersion};
 use embergrid_client::EventKind;
+use embergrid_types::{Key, RowVersion};
 
 use super::book::Judgement;
 

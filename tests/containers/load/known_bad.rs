@@ -3,14 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Key, RowVersion};
 use embergrid_client::EventKind;
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_types::{Key, RowVersion};
 
-use super::book::Judgement;
-use super::feed::{Expected, Feed};
-use super::payments::Payments;
-use super::{appends, counters, registers, scored, windows};
+use super::{
+    appends,
+    book::Judgement,
+    counters,
+    feed::{Expected, Feed},
+    payments::Payments,
+    registers, scored, windows,
+};
 
 /// Lost, stale, twice, wrong scores, gaps, what was told twice, and wrong windows.
 type Counts = [u64; 7];

@@ -1,8 +1,8 @@
 //! Rows that never change once they are written: whoever reads one knows what it must hold.
 
 use bytes::Bytes;
-use embergrid_base::types::Result;
 use embergrid_client::Map;
+use embergrid_types::Result;
 
 use crate::dice::Dice;
 

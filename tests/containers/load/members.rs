@@ -1,18 +1,24 @@
 //! "An acknowledged write is never lost": a set to which every key is added once.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use embergrid_base::types::{Key, Result};
 use embergrid_client::{Client, Map};
+use embergrid_types::{Key, Result};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::book::{Book, Judgement, Kind};
-use super::feed::Expected;
+use super::{
+    book::{Book, Judgement, Kind},
+    feed::Expected,
+};
 
 /// The map: a plain one.
 pub(super) const MAP: &str = "members";

@@ -16,25 +16,22 @@ mod scored;
 mod subscriber;
 mod windows;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use embergrid_base::types::Result;
-use embergrid_client::Client;
-use parking_lot::Mutex;
-use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 pub(crate) use ballast::Ballast;
 pub(crate) use book::{Book, Judgement};
 pub(crate) use brim::Brim;
+use embergrid_client::Client;
+use embergrid_types::Result;
+use parking_lot::Mutex;
 pub(crate) use payments::Payments;
 pub(crate) use pinned::Served;
+use tokio::{runtime::Runtime, task::JoinSet};
 
-use crate::clock::now;
-use crate::dice::Dice;
-use crate::nodes::Node;
-use crate::waits::Waits;
+use crate::{clock::now, dice::Dice, nodes::Node, waits::Waits};
 
 /// Once nobody writes any more, subscribers have been told of everything within so long.
 const TOLD_WITHIN: Duration = Duration::from_secs(60);

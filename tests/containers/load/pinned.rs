@@ -1,16 +1,18 @@
 //! Clients that speak with one node and no other, whatever becomes of it: who is cut off with it sees what it
 //! still answers. They share the registers, so that what they were told has to fit into everybody's order.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use embergrid_base::types::{Result, RowVersion};
 use embergrid_client::wire::{
     from_status,
     v1::{self, grid_client::GridClient, key::Payload, row::Form},
 };
 use embergrid_core::partition::{Outcome, PutMode};
+use embergrid_types::{Result, RowVersion};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tonic::{
@@ -18,11 +20,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::book::Kind;
-use super::registers::{self, Registers};
-use crate::clock::now;
-use crate::dice::Dice;
-use crate::nodes::Node;
+use super::{
+    book::Kind,
+    registers::{self, Registers},
+};
+use crate::{clock::now, dice::Dice, nodes::Node};
 
 /// How long one waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(5);

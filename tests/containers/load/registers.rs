@@ -2,22 +2,20 @@
 //! reads, writes and removes, under conditions and without. The simulator's search looks for an order of what
 //! was asked and answered.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use embergrid_base::types::RequestId;
-use embergrid_base::types::{Key, Result, RowVersion, SessionId};
 use embergrid_client::{Client, Map, Put, Row};
-use embergrid_core::partition::{Op, Origin, Outcome, PutMode, Request};
-use embergrid_core::store::{Parts, Record};
+use embergrid_core::{
+    partition::{Op, Origin, Outcome, PutMode, Request},
+    store::{Parts, Record},
+};
+use embergrid_types::{Key, RequestId, Result, RowVersion, SessionId};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::book::{Book, Judgement, Kind};
-use crate::dice::Dice;
-use crate::linear::History;
+use crate::{dice::Dice, linear::History};
 
 pub(super) const MAP: &str = "registers";
 const SCHEMA: &str = r#"

@@ -3,20 +3,22 @@
 //! there, so that the slowest partition is the caller that waits longest. Each write brings back the row
 //! before it.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use embergrid_base::types::{Key, Result};
 use embergrid_client::{Client, Map, Put, Row};
+use embergrid_types::{Key, Result};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::book::{Book, Judgement, Kind};
-use super::feed::Expected;
-use super::payments::Payments;
-use crate::clock::now;
-use crate::keys::a_key_of_each;
-use crate::waits::Waits;
+use super::{
+    book::{Book, Judgement, Kind},
+    feed::Expected,
+    payments::Payments,
+};
+use crate::{clock::now, keys::a_key_of_each, waits::Waits};
 
 /// The map of payments, which exists with its binding.
 pub(super) const MAP: &str = "payments";

@@ -1,18 +1,18 @@
 //! Subscribers of two kinds: one leaves now and then and comes back with its token, the other keeps one
 //! subscription.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use embergrid_base::types::Result;
 use embergrid_client::{Event, EventKind, Map, Subscribe, Subscription};
+use embergrid_types::Result;
 use parking_lot::Mutex;
 
-use super::book::{Book, Kind};
-use super::feed::Feed;
-use super::scored;
-use crate::clock::now;
-use crate::dice::Dice;
+use super::{
+    book::{Book, Kind},
+    feed::Feed,
+    scored,
+};
+use crate::{clock::now, dice::Dice};
 
 /// How long it stays and how long it is away at most, in milliseconds.
 const STAYS_MS: u64 = 20_000;

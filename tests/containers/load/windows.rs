@@ -4,12 +4,16 @@
 //! it is acknowledged. An overwrite is not counted, so the window of event `n` holds exactly the events
 //! before it.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use embergrid_base::types::Result;
 use embergrid_client::{Client, Map, Row};
+use embergrid_types::Result;
 use serde_json::json;
 use tokio::task::JoinSet;
 

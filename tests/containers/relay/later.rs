@@ -1,8 +1,6 @@
 //! Packets that are kept back.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::time::Instant;
+use std::{cmp::Reverse, collections::BinaryHeap, time::Instant};
 
 use parking_lot::{Condvar, Mutex};
 

@@ -9,21 +9,22 @@
 mod later;
 mod weather;
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
+};
 
+use later::Later;
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
-
-use crate::Told;
-use crate::clock::now;
-use crate::dice::Dice;
-use crate::nodes::Node;
-use later::Later;
 pub(crate) use weather::Weather;
+
+use crate::{Told, clock::now, dice::Dice, nodes::Node};
 
 /// Nodes that it knows.
 const NODES: usize = 5;

@@ -7,19 +7,20 @@
 
 use std::time::Duration;
 
-use embergrid_client::Options;
-use embergrid_client::report::status::ClusterStatus;
+use embergrid_client::{Options, report::status::ClusterStatus};
 use serde_json::{Value, json};
 
 use super::stage::{self, NODES, calm};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::cluster::{Cluster, is_whole};
-use crate::dice::Dice;
-use crate::load::Load;
-use crate::nodes::Node;
-use crate::report::Report;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    cluster::{Cluster, is_whole},
+    dice::Dice,
+    load::Load,
+    nodes::Node,
+    report::Report,
+};
 
 /// A recovery that takes longer has failed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -12,16 +12,20 @@ use std::time::Duration;
 use embergrid_client::report::status::NodeStatus;
 use serde_json::json;
 
-use super::stage::{self, NODES, calm};
-use super::target::choose;
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::cluster::{Cluster, HANGS, is_whole};
-use crate::load::Load;
-use crate::nodes::Node;
-use crate::percentile;
-use crate::report::Report;
+use super::{
+    stage::{self, NODES, calm},
+    target::choose,
+};
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    cluster::{Cluster, HANGS, is_whole},
+    load::Load,
+    nodes::Node,
+    percentile,
+    report::Report,
+};
 
 /// One kill in so many is the control leader's turn: as many as chance would hit in a cluster of three.
 const LEADER_EVERY: u64 = 3;

@@ -5,12 +5,14 @@ use embergrid_client::report::status::{ClusterStatus, NodeStatus};
 use tokio::runtime::Runtime;
 
 use super::stage::{self, NODES};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::{now, wait_until};
-use crate::cluster::{Cluster, HANGS, connect, is_whole};
-use crate::load::Brim;
-use crate::report::Report;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::{now, wait_until},
+    cluster::{Cluster, HANGS, connect, is_whole},
+    load::Brim,
+    report::Report,
+};
 
 /// One in this many rows is removed to free memory.
 const REMOVED: u64 = 4;
@@ -26,7 +28,7 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
 fn fill(runtime: &Runtime, cluster: &Cluster<'_>, report: &mut Report) -> Told<()> {
     let begun = starts(&cluster.status()?);
     let client = runtime.block_on(connect(&NODES))?;
-    let told = |error: embergrid_base::types::Error| error.to_string();
+    let told = |error: embergrid_types::Error| error.to_string();
     let brim = runtime.block_on(Brim::new(&client)).map_err(told)?;
     let start = now();
     runtime.block_on(brim.fill()).map_err(told)?;

@@ -7,18 +7,19 @@
 
 use std::time::Duration;
 
-use embergrid_client::report::status::ClusterStatus;
-use embergrid_client::{Client, Options, Tls};
+use embergrid_client::{Client, Options, Tls, report::status::ClusterStatus};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::stage::{self, NODES};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::cluster::{Cluster, HANGS, connect_with, is_whole};
-use crate::load::{Brim, Load};
-use crate::report::Report;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    cluster::{Cluster, HANGS, connect_with, is_whole},
+    load::{Brim, Load},
+    report::Report,
+};
 
 /// The share of its memory limit that every node uses before the first step.
 const FILL_PERCENT: u64 = 70;

@@ -13,9 +13,7 @@ mod stage;
 mod target;
 mod upgrade;
 
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::report::Report;
+use crate::{Told, arguments::Arguments, report::Report};
 
 /// Runs the test that was asked for.
 pub(crate) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {

@@ -8,17 +8,21 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::stage::{self, NODES, calm};
-use super::target::choose;
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::cluster::{Cluster, is_whole};
-use crate::cuts::{self, Way};
-use crate::dice::Dice;
-use crate::load::Load;
-use crate::nodes::Node;
-use crate::report::Report;
+use super::{
+    stage::{self, NODES, calm},
+    target::choose,
+};
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    cluster::{Cluster, is_whole},
+    cuts::{self, Way},
+    dice::Dice,
+    load::Load,
+    nodes::Node,
+    report::Report,
+};
 
 /// From the cut on: the longest lease (well below a second), and a margin for a busy machine.
 const SETTLE: f64 = 2.0;

@@ -6,17 +6,21 @@
 
 use serde_json::{Value, json};
 
-use super::stage::{self, NODES, calm};
-use super::target::choose;
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::clocks::Clocks;
-use crate::cluster::{Cluster, is_whole};
-use crate::dice::Dice;
-use crate::load::Load;
-use crate::nodes::Node;
-use crate::report::Report;
+use super::{
+    stage::{self, NODES, calm},
+    target::choose,
+};
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    clocks::Clocks,
+    cluster::{Cluster, is_whole},
+    dice::Dice,
+    load::Load,
+    nodes::Node,
+    report::Report,
+};
 
 /// How long a node is stopped.
 const STOPPED: f64 = 10.0;

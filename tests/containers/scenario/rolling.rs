@@ -9,13 +9,15 @@ use super::{
     scale,
     stage::{self, NODES, calm},
 };
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::cluster::{Cluster, is_whole};
-use crate::load::Load;
-use crate::nodes::Node;
-use crate::report::Report;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    cluster::{Cluster, is_whole},
+    load::Load,
+    nodes::Node,
+    report::Report,
+};
 
 /// Once around, and a replacement.
 pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {

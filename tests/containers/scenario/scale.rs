@@ -1,20 +1,22 @@
 //! Three nodes that hold many rows become five, and three again, while clients write: the rows are spread
 //! evenly, none is lost, no write is refused, and most of the throughput stays.
 
-use embergrid_client::admin::DrainNode;
 use std::time::Duration;
 
+use embergrid_client::admin::DrainNode;
 use tokio::runtime::Runtime;
 
 use super::stage::{self, NODES, calm};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::{now, wait_until};
-use crate::cluster::{Cluster, HANGS, connect, is_even, is_whole};
-use crate::load::{Ballast, Load};
-use crate::nodes::Node;
-use crate::report::Report;
-use crate::speed;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::{now, wait_until},
+    cluster::{Cluster, HANGS, connect, is_even, is_whole},
+    load::{Ballast, Load},
+    nodes::Node,
+    report::Report,
+    speed,
+};
 
 const MORE: [Node; 2] = [Node(4), Node(5)];
 /// How long throughput is measured where nothing moves.

@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
-use embergrid_client::Client;
-use embergrid_client::report::status::ClusterStatus;
+use embergrid_client::{Client, report::status::ClusterStatus};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::wait_until;
-use crate::cluster::{Cluster, HANGS, connect, is_whole};
-use crate::load::{Load, Payments};
-use crate::nodes::Node;
-use crate::report::Report;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::wait_until,
+    cluster::{Cluster, HANGS, connect, is_whole},
+    load::{Load, Payments},
+    nodes::Node,
+    report::Report,
+};
 
 /// The nodes that a cluster begins with.
 pub(crate) const NODES: [Node; 3] = [Node(1), Node(2), Node(3)];

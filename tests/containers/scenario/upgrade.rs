@@ -4,20 +4,23 @@
 //! The cluster keeps the old format while any member has the old release, even a stopped one. Then it raises
 //! the format by itself.
 
-use std::process::Command;
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use serde_json::Value;
 
-use super::rolling::round;
-use super::stage::{self, NODES, calm};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::{now, wait_until};
-use crate::cluster::Cluster;
-use crate::load::Load;
-use crate::nodes::{self, Node};
-use crate::report::Report;
+use super::{
+    rolling::round,
+    stage::{self, NODES, calm},
+};
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::{now, wait_until},
+    cluster::Cluster,
+    load::Load,
+    nodes::{self, Node},
+    report::Report,
+};
 
 const OLD_FORMAT: u64 = 1;
 const NEW_FORMAT: u64 = 2;

@@ -1,8 +1,7 @@
 //! The TOML files that users write: resources, schemas, manifests of models, bindings.
 
-use embergrid_api::resource::Source;
-use embergrid_api::resource::map::MapSpec;
-use embergrid_core::catalog::{BindingFile, ChangeSet, Manifest};
+use embergrid_api::resource::{Source, binding::BindingFile, map::MapSpec};
+use embergrid_catalog::{ChangeSet, Manifest};
 
 /// Reads the text as each kind of file.
 pub fn read(text: &str) {

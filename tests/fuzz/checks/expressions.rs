@@ -2,14 +2,12 @@
 
 use std::sync::LazyLock;
 
-use embergrid_base::{
-    row::{Builder, Column, Kind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef},
-    types::{KeyKind, KeyRef, SchemaId, Timestamp},
-};
-use embergrid_core::expr::{
+use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef};
+use embergrid_definitions::expr::{
     Argument, Expr, Models, Predicate, RecordExpr, Scope, Select, SelectContext, Source, Statement,
     StepBudget, Update, bind,
 };
+use embergrid_types::{KeyKind, KeyRef, SchemaId, Timestamp};
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let columns = vec![
@@ -64,11 +62,11 @@ fn over_records(text: &str) {
 struct AnyModel;
 
 impl Models for AnyModel {
-    fn signature(&self, _: &str, _: &str) -> embergrid_base::types::Result<(Vec<String>, Kind)> {
+    fn signature(&self, _: &str, _: &str) -> embergrid_types::Result<(Vec<String>, Kind)> {
         Ok((vec!["small".into(), "x".into()], Kind::F32))
     }
 
-    fn require_binding(&self, _: &str) -> embergrid_base::types::Result<()> {
+    fn require_binding(&self, _: &str) -> embergrid_types::Result<()> {
         Ok(())
     }
 }

@@ -2,8 +2,8 @@
 
 use std::{ops::Range, sync::Arc};
 
-use embergrid_base::types::Result;
 use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+use embergrid_types::Result;
 use prost::bytes::Bytes;
 
 /// A small file may be valid and have billions of rows, or thousands of columns.

@@ -1,7 +1,7 @@
 //! What nodes tell each other: frames of replicas, through the codec of `net`.
 
-use embergrid_base::types::codec;
 use embergrid_core::partition::Frame;
+use embergrid_types::codec;
 
 /// Reads the bytes as a frame.
 pub fn read(bytes: &[u8]) {

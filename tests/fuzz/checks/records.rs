@@ -2,12 +2,10 @@
 
 use std::sync::LazyLock;
 
-use embergrid_base::{
-    row::{RowRef, Writer, check, require_affinity},
-    types::{Key, Result},
-};
+use embergrid_base::row::{RowRef, Writer, check, require_affinity};
 use embergrid_connectors::Probe;
 use embergrid_core::partition::RecordOp;
+use embergrid_types::{Key, Result};
 
 /// A column of every kind.
 const MAP: &str = "

@@ -2,11 +2,9 @@
 
 use std::sync::LazyLock;
 
-use embergrid_base::{
-    row::{Builder, Column, Editor, Kind, RowRef, Schema, Writer, check, read_json},
-    types::{Key, SchemaId, placement_hash},
-};
+use embergrid_base::row::{Builder, Column, Editor, Kind, RowRef, Schema, Writer, check, read_json};
 use embergrid_core::store::Record;
+use embergrid_types::{Key, SchemaId, placement_hash};
 
 /// A column of every kind, scores, and columns that came later.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {

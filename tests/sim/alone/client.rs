@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Key, RequestId, RowVersion, SessionId};
 use embergrid_core::partition::{Op, Origin, PutMode, Request, Ttl, View};
+use embergrid_types::{Key, RequestId, RowVersion, SessionId};
 
-use crate::dice::Dice;
-use crate::grid;
+use crate::{dice::Dice, grid};
 
 const KEYS: u64 = 4;
 /// Answers that a partition keeps for one session.

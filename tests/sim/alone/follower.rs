@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{MapId, Position, RowVersion};
-use embergrid_core::feed::{Event, EventKind, Message, Start};
-use embergrid_core::filter::RowFilter;
-use embergrid_core::partition::View;
-use embergrid_core::store::Record;
+use embergrid_core::{
+    feed::{Event, EventKind, Message, Start},
+    filter::RowFilter,
+    partition::View,
+    store::Record,
+};
+use embergrid_types::{MapId, Position, RowVersion};
 
 use super::oracle::{Oracle, Verdict, ensure};
 use crate::grid;

@@ -1,15 +1,18 @@
 //! What must hold, said without looking at how it is done: a map is a sequence of entries, each explained by
 //! one request or by the passing of time, and every answer is what the sequence says.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Class, Error, MapId, RequestId, RowVersion, SessionId, Timestamp};
-use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, View};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Answer, Change, Entry, Op, Outcome, Request, View},
+    store::Record,
+};
+use embergrid_types::{Class, Error, MapId, RequestId, RowVersion, SessionId, Timestamp};
 
-use crate::asked::{condition, holds, is_scored, keeps_lineage, old_is};
-use crate::grid;
+use crate::{
+    asked::{condition, holds, is_scored, keeps_lineage, old_is},
+    grid,
+};
 
 /// How late a row may expire.
 const LATENESS_MS: i64 = 1_000;

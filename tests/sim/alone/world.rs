@@ -1,28 +1,31 @@
 //! The scheduler: what happens, when, to whom.
 
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
 
 use embergrid_base::row::RowRef;
-use embergrid_core::binding::{Features, Matrix, Score, ScoreValue, Scores};
-use embergrid_core::expr::StepBudget;
-use embergrid_core::feed::{self, Feed, Source, SubscriberId};
-use embergrid_core::partition::{
-    Core, Effect, Input, Limits, Origin, Outcome, Request, ScoreTask, Setup, Ticket, Timing, View,
+use embergrid_core::{
+    binding::{Features, Matrix, Score, ScoreValue, Scores},
+    feed::{self, Feed, Source, SubscriberId},
+    partition::{
+        Core, Effect, Input, Limits, Origin, Outcome, Request, ScoreTask, Setup, Ticket, Timing, View,
+    },
+};
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{
+    Class, Error, JoinId, Key, MapId, Now, PartitionId, Position, RequestId, SessionId, Timestamp,
 };
 use serde::Serialize;
 
-use embergrid_base::types::{
-    Class, Error, JoinId, Key, MapId, Now, PartitionId, Position, RequestId, SessionId, Timestamp,
+use super::{
+    client::{self, Client},
+    follower::{self, Follower},
+    oracle::{self, Oracle},
 };
-
-use super::client::{self, Client};
-use super::follower::{self, Follower};
-use super::oracle::{self, Oracle};
-use crate::dice::Dice;
-use crate::grid;
-use crate::linear::History;
+use crate::{dice::Dice, grid, linear::History};
 
 const CLIENTS: u64 = 4;
 const REQUESTS: u64 = 50;

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{Incarnation, NodeId, PartitionId, codec};
 use embergrid_core::worker::PeerMessage;
+use embergrid_types::{Incarnation, NodeId, PartitionId, codec};
 
 /// Names a channel. Those of an earlier process may still deliver after those of its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

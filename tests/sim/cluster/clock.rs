@@ -1,6 +1,6 @@
 //! The clocks of one machine: off by something, and faster or slower than true time.
 
-use embergrid_base::types::{Now, Timestamp};
+use embergrid_types::{Now, Timestamp};
 
 use crate::dice::Dice;
 

@@ -1,14 +1,12 @@
 //! One connection of a client to the cluster: the SDK's session, a stream of it to each node, and what the
 //! SDK keeps beside them (`client::connection`).
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use embergrid_base::session::{Limits, LinkId, Session};
-use embergrid_base::types::{Backoff, NodeId};
+use embergrid_types::{Backoff, NodeId};
 
-use super::draft::Draft;
-use super::stream::StreamId;
+use super::{draft::Draft, stream::StreamId};
 
 /// How often deadlines and retries are looked at.
 pub(crate) const TICK_US: u64 = 10_000;

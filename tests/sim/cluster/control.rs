@@ -2,14 +2,11 @@
 //! leader and is applied when a majority has it; if another leader comes first, it is applied late or never,
 //! and whoever proposed it does not learn which. Nodes apply the log each at its own pace.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, Error, Incarnation, NodeId};
-use embergrid_core::catalog::supervisor::ProposalId;
-use embergrid_core::catalog::{Catalog, Command, Response};
-use embergrid_core::partition::View;
-use embergrid_core::worker::BatchId;
+use embergrid_catalog::{Catalog, Command, Response, supervisor::ProposalId};
+use embergrid_core::{partition::View, worker::BatchId};
+use embergrid_types::{CatalogVersion, Error, Incarnation, NodeId};
 
 use crate::dice::Dice;
 

@@ -1,9 +1,11 @@
 //! Operations as clients submit them, as they travel, and what comes back.
 
 use embergrid_base::session::Operation;
-use embergrid_base::types::{Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId, Turn};
-use embergrid_core::partition::{Op, Origin, Outcome, Request};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Origin, Outcome, Request},
+    store::Record,
+};
+use embergrid_types::{Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId, Turn};
 
 /// What an operation has in a frame beside its key and its value.
 const HEADER_BYTES: usize = 24;

@@ -1,19 +1,23 @@
 //! What can happen.
 
-use embergrid_base::types::{Error, Generation, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
-use embergrid_core::feed::{Delivery, SubscriberId};
-use embergrid_core::partition::WorkReply;
-use embergrid_core::store::{Reader, Record};
-use embergrid_core::worker::{Forward, Input, supervision};
+use embergrid_core::{
+    feed::{Delivery, SubscriberId},
+    partition::WorkReply,
+    store::{Reader, Record},
+    worker::{Forward, Input, supervision},
+};
+use embergrid_types::{Error, Generation, Incarnation, Key, MapId, NodeId, PartitionId, SessionId};
 
-use super::channel::{ChannelId, Packet};
-use super::control::{Answer, Asked, Asker};
-use super::draft::{Reply, Sent, What};
-use super::faults::{Flap, Swap};
-use super::oracle::reads::Expected;
-use super::process::Message;
-use super::stream::{StreamEvent, StreamId};
-use super::target::Transaction;
+use super::{
+    channel::{ChannelId, Packet},
+    control::{Answer, Asked, Asker},
+    draft::{Reply, Sent, What},
+    faults::{Flap, Swap},
+    oracle::reads::Expected,
+    process::Message,
+    stream::{StreamEvent, StreamId},
+    target::Transaction,
+};
 
 pub(crate) enum Event {
     /// Something reaches a node, whichever start of it is there.

@@ -1,12 +1,11 @@
 //! A machine: its clocks go on, whatever becomes of the process on it.
 
-use embergrid_base::types::{Incarnation, NodeId};
-
-use super::clock::Clock;
-use super::disk::FaultyDisk;
-use super::process::Process;
-use embergrid_core::storage::{RecoveredState, Recovery};
 use std::sync::Arc;
+
+use embergrid_core::storage::{RecoveredState, Recovery};
+use embergrid_types::{Incarnation, NodeId};
+
+use super::{clock::Clock, disk::FaultyDisk, process::Process};
 
 /// One machine.
 pub(crate) struct Machine {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{Error, Key, PartitionId};
-use embergrid_core::binding::{Compiled, Features, Matrix, Score, ScoreValue, Scores};
-use embergrid_core::partition::{ReasonsTask, ScoreTask, Ticket, View};
+use embergrid_core::{
+    binding::{Compiled, Features, Matrix, Score, ScoreValue, Scores},
+    partition::{ReasonsTask, ScoreTask, Ticket, View},
+};
+use embergrid_types::{Error, Key, PartitionId};
 
-use crate::dice::Dice;
-use crate::{chain, grid};
+use crate::{chain, dice::Dice, grid};
 
 pub(crate) type Scored = (PartitionId, Ticket, Result<Scores, Error>);
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 use super::channel::ChannelId;
 use crate::dice::Dice;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{NodeId, PartitionId, RequestId};
+use embergrid_types::{NodeId, PartitionId, RequestId};
 
-use super::draft::{Reply, Sent};
-use super::stream::StreamId;
+use super::{
+    draft::{Reply, Sent},
+    stream::StreamId,
+};
 
 /// Where an answer goes.
 #[derive(Clone, Copy, Debug)]

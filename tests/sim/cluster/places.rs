@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::session::{Node, Topology};
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::Catalog;
+use embergrid_catalog::Catalog;
+use embergrid_types::NodeId;
 
 /// The nodes that are heard, and those that are primaries whether heard or not.
 pub(crate) fn places(catalog: &Catalog) -> Topology {
@@ -12,7 +12,7 @@ pub(crate) fn places(catalog: &Catalog) -> Topology {
         catalog.configurations().iter().map(|held| held.primary_node()).collect();
     let leading: BTreeSet<NodeId> = primaries.iter().flatten().copied().collect();
     let named = catalog.members().filter(|member| member.is_up() || leading.contains(&member.node.id));
-    let node = |node: &embergrid_core::catalog::Node| Node { id: node.id, address: node.address.clone() };
+    let node = |node: &embergrid_catalog::Node| Node { id: node.id, address: node.address.clone() };
     let nodes: Vec<Node> = named.map(|member| node(&member.node)).collect();
     let place = |id: NodeId| nodes.iter().position(|node| node.id == id).map(|at| at as u16);
     let primaries = primaries.into_iter().map(|node| node.and_then(place)).collect();

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use embergrid_base::session::{Hello, Identity, LinkId, Topology};
-use embergrid_base::types::{Error, Incarnation, NodeId, SessionId};
+use embergrid_types::{Error, Incarnation, NodeId, SessionId};
 
 use super::draft::{Reply, Sent};
 

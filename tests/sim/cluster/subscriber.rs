@@ -3,16 +3,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use embergrid_base::types::{
-    Epoch, Generation, Incarnation, MapId, NodeId, PartitionId, Position, Seq, Timestamp,
+use embergrid_core::{
+    fan_in::{FanIn, Notice},
+    feed::{EventKinds, Message, Start, SubscriberId, Token, TokenKey},
 };
-use embergrid_core::fan_in::{FanIn, Notice};
-use embergrid_core::feed::{EventKinds, Message, Start, SubscriberId, Token, TokenKey};
+use embergrid_types::{Epoch, Generation, Incarnation, MapId, NodeId, PartitionId, Position, Seq, Timestamp};
 
-use super::oracle::feeds::{About, Follower};
-use super::oracle::{Oracles, Verdict};
-use super::process;
-use super::target::Item;
+use super::{
+    oracle::{
+        Oracles, Verdict,
+        feeds::{About, Follower},
+    },
+    process,
+    target::Item,
+};
 
 /// Events that it takes before it has to be asked.
 pub(crate) const CREDITS: u32 = 4;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::mutant::Mutant;
-use embergrid_base::types::{PartitionId, Position};
-use embergrid_core::catalog::Checkpoint;
+use embergrid_catalog::Checkpoint;
 use embergrid_core::feed::{Event, Message};
+use embergrid_types::{PartitionId, Position};
 
 /// One step of a partition's history, as a sink writes it.
 #[derive(Clone, Debug)]

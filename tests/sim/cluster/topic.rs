@@ -5,17 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::row::Schema;
-use embergrid_base::topology::partition_of;
-use embergrid_base::types::{Key, Offset, PartitionId};
-use embergrid_core::catalog::{Map, Split};
-use embergrid_core::mapping::Decoded;
-use embergrid_core::partition::RecordOp;
+use embergrid_base::{row::Schema, topology::partition_of};
+use embergrid_catalog::{Map, Split};
+use embergrid_core::{mapping::Decoded, partition::RecordOp};
+use embergrid_types::{Key, Offset, PartitionId};
 
-use super::clock;
-use super::world::PARTITIONS;
-use crate::dice::Dice;
-use crate::readings::{MAX_SPLITS, RETRIED, Reading};
+use super::{clock, world::PARTITIONS};
+use crate::{
+    dice::Dice,
+    readings::{MAX_SPLITS, RETRIED, Reading},
+};
 
 /// Updates and removals are about so many of the latest rows of their split.
 const RECENT_ROWS: usize = 8;

@@ -3,12 +3,13 @@
 //! A call whose answer or whose work can be far larger than its request belongs into [`amplifying`].
 
 use embergrid_api::admin::{AdminCall, Apply, CALLS, DeployProcessor};
-use embergrid_base::{row::Parameters, types::Key};
+use embergrid_base::row::Parameters;
 use embergrid_client::wire::{
     ClientFrame, encode_parameters,
     inference::{ModelInferRequest, model_infer_request::InferInputTensor},
     v1::{self, deploy_request::Part},
 };
+use embergrid_types::Key;
 use prost::Message;
 use serde_json::{Value, json};
 

@@ -3,6 +3,7 @@
 use std::{borrow::Cow, fmt};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_types::Timestamp;
 use schemars::{JsonSchema, SchemaGenerator, json_schema};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -10,10 +11,7 @@ use serde::{
 };
 
 use super::{MAX_PARAMETER_VALUES, Parameter};
-use crate::{
-    row::{Kind, Scalar, special_float},
-    types::Timestamp,
-};
+use crate::row::{Kind, Scalar, special_float};
 
 const TYPED: &str = "an object with one of `timestamp`, `interval_ms`, `bytes` and `float`";
 

@@ -4,11 +4,11 @@ mod form;
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{Error, Result, Timestamp, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, MAX_NAME_BYTES, MAX_ROW_BYTES, Scalar};
-use crate::types::{Error, Result, Timestamp, shown_name};
 
 /// The most values in the parameters of one request. Each element of a list counts.
 pub const MAX_PARAMETER_VALUES: usize = 65_536;

@@ -1,15 +1,10 @@
 //! A field's value.
 
+use embergrid_types::{Error, Timestamp};
 use serde::ser::{self, Impossible, Serialize, SerializeSeq, SerializeTuple, SerializeTupleStruct};
 
 use super::{Done, Refusal, leaf::Leaf};
-use crate::{
-    row::{
-        Builder, Column, Kind, Scalar, VectorRef, check_rounding,
-        convert::{self, narrow},
-    },
-    types::{Error, Timestamp},
-};
+use crate::row::{Builder, Column, Kind, Scalar, VectorRef, check_rounding, convert, convert::narrow};
 
 /// Sets one column.
 pub(super) struct Cell<'b, 's> {

@@ -1,9 +1,9 @@
 //! The innermost values: a map's key, a vector's element.
 
+use embergrid_types::Error;
 use serde::ser::{self, Impossible, Serialize};
 
 use super::{Done, Refusal};
-use crate::types::Error;
 
 /// A value without nested values.
 pub(super) enum Leaf {

@@ -14,11 +14,11 @@ mod leaf;
 
 use std::fmt;
 
+use embergrid_types::Error;
 use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct};
 
 use self::{cell::Cell, leaf::Leaf};
 use super::{Builder, Schema};
-use crate::types::Error;
 
 /// Packs a struct or a map with string keys: a field for each column, matched by name. A field that is no
 /// column is refused with the nearest name; a column without a field is null.

@@ -7,11 +7,10 @@ mod window;
 
 use std::time::Duration;
 
+use embergrid_types::{Backoff, Class, Error, Key, NodeId, PlacementVersion, SessionId};
+
 use super::*;
-use crate::{
-    topology::partition_of,
-    types::{Backoff, Class, Error, Key, NodeId, PlacementVersion, SessionId},
-};
+use crate::topology::partition_of;
 
 const LIMITS: Limits = Limits {
     max_outstanding: 4,

@@ -1,7 +1,8 @@
 //! One node.
 
+use embergrid_types::ErrorDetail;
+
 use super::*;
-use crate::types::ErrorDetail;
 
 fn opened() -> (Rig, LinkId) {
     let mut rig = Rig::new();

@@ -12,12 +12,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_types::{NodeId, PartitionId, cold_sort_by_key};
+
 use self::targets::Targets;
 use super::{Zones, share::share_rest};
-use crate::{
-    mutant::Mutant,
-    types::{NodeId, PartitionId, cold_sort_by_key},
-};
+use crate::mutant::Mutant;
 
 /// The nodes of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

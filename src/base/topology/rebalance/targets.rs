@@ -5,11 +5,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use embergrid_types::{NodeId, cold_sort_by_key};
+
 use super::{
     super::{Zones, share::share_rest},
     Holders,
 };
-use crate::types::{NodeId, cold_sort_by_key};
 
 /// The target nodes of each partition.
 pub(super) struct Targets<'a> {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{Class, Epoch, Generation, Incarnation, JoinId, NodeId, PlacementVersion};
+
 use super::placement::{applied, change, cluster, fail, health, held, replica, start, welcome};
 use crate::{Catalog, Command, Configuration, Health, MemberState, Response, Step};
-use embergrid_base::types::{Class, Epoch, Generation, Incarnation, JoinId, NodeId, PlacementVersion};
 
 fn primaries(catalog: &Catalog) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();

@@ -1,11 +1,10 @@
 //! Copies that a restarted primary has gone on without (protocol rule 46).
 
-use embergrid_base::types::{Epoch, Generation, Incarnation, NodeId, PartitionId, Position, Seq};
+use embergrid_api::admin::Keep;
+use embergrid_types::{Epoch, Generation, Incarnation, NodeId, PartitionId, Position, Seq};
 
 use super::placement::node;
-use crate::{
-    Catalog, Command, Durability, Founding, Integrity, Inventory, Keep, Node, Offer, Response, Step,
-};
+use crate::{Catalog, Command, Durability, Founding, Integrity, Inventory, Node, Offer, Response, Step};
 
 fn durable(id: u64) -> Node {
     Node { durability: Durability::Async, ..node(id) }

@@ -1,14 +1,14 @@
 //! The records of jobs during an erasure (rules 95 and 96).
 
+use embergrid_api::report::job::JobState;
+use embergrid_definitions::{erasure::Subjects, rolling::Tag};
+use embergrid_types::{JobId, PartitionId, Timestamp};
+
 use super::{
     metadata::{screening, toured},
     placement,
 };
-use crate::{
-    Catalog, Command, JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob, Response, RowUpdate,
-};
-use embergrid_base::types::{JobId, PartitionId, Timestamp};
-use embergrid_definitions::{erasure::Subjects, rolling::Tag};
+use crate::{Catalog, Command, JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, Response, RowUpdate};
 
 fn start(catalog: &mut Catalog, task: JobTask, condition: Option<&str>) -> JobId {
     let new =

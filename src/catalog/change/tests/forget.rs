@@ -1,7 +1,8 @@
 //! Members that are gone for good.
 
+use embergrid_types::{Incarnation, NodeId};
+
 use crate::{Catalog, Command, Durability, Founding, Node, invariants::check_step};
-use embergrid_base::types::{Incarnation, NodeId};
 
 /// Three nodes with disks, of which these have failed.
 fn cluster(failed: &[u64]) -> Catalog {

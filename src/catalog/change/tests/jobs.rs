@@ -1,15 +1,18 @@
 //! Jobs, from their start to their end.
 
+use embergrid_api::report::job::JobState;
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_types::{JobId, PartitionId, Timestamp};
+
 use super::{
     metadata::{alias, binding, refused, toured},
     placement::{cluster, start},
     users,
 };
 use crate::{
-    Catalog, Command, Job, JobChange, JobPart, JobState, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
-    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MapFile, NewJob, Response, RowUpdate,
+    Catalog, Command, Job, JobChange, JobPart, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
+    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, NewJob, Response, RowUpdate,
 };
-use embergrid_base::types::{JobId, PartitionId, Timestamp};
 
 const FIRST: JobId = JobId(1);
 

@@ -1,17 +1,18 @@
+use embergrid_api::resource::{
+    Outcome,
+    binding::{BindingFile, BindingSpec, Mode, Nan, OnDeadline},
+    map::MapSpec,
+};
+use embergrid_base::row::{Column, Kind, Schema, schema_file::MapFile};
+use embergrid_types::{
+    BindingId, CatalogVersion, Class, Digest, Epoch, Generation, Incarnation, JoinId, KeyKind, MapId, NodeId,
+    PartitionId, Result, SchemaId, SessionId,
+};
 use proptest::prelude::*;
 
 use crate::{
-    BindingFile, BindingSpec, Catalog, Command, Configuration, ElementKind, Founding, InputSignature,
-    MapFile, Mode, ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature,
-    Replica, Response, kind_named,
-};
-use embergrid_api::{resource::Outcome, resource::map::MapSpec};
-use embergrid_base::{
-    row::{Column, Kind, Schema},
-    types::{
-        BindingId, CatalogVersion, Class, Digest, Epoch, Generation, Incarnation, JoinId, KeyKind, MapId,
-        NodeId, PartitionId, Result, SchemaId, SessionId,
-    },
+    Catalog, Command, Configuration, ElementKind, Founding, InputSignature, ModelKind, ModelVersion, Node,
+    NullPolicy, OutputRole, OutputSignature, Replica, Response, kind_named,
 };
 
 fn node() -> Node {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::topology::Move;
+use embergrid_types::{Epoch, Incarnation, JoinId, NodeId, PartitionId};
+
 use super::placement::{applied, change, cluster, fail, held, replica, start, welcome};
 use crate::{Catalog, Command, Configuration, Response, Step};
-use embergrid_base::{
-    topology::Move,
-    types::{Epoch, Incarnation, JoinId, NodeId, PartitionId},
-};
 
 fn drain(id: u64) -> Command {
     Command::DrainNode { node: NodeId(id), incarnation: Incarnation(1) }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{
+    CatalogVersion, Class, Epoch, Generation, Incarnation, JoinId, NodeId, PartitionId, PlacementVersion,
+    Result, SupervisorTerm,
+};
+
 use crate::{
     Catalog, Command, Configuration, ConfigurationChange, Founding, Health, MAX_NODES, Node, Replica,
     Response, Step,
     invariants::{check, check_step},
-};
-use embergrid_base::types::{
-    CatalogVersion, Class, Epoch, Generation, Incarnation, JoinId, NodeId, PartitionId, PlacementVersion,
-    Result, SupervisorTerm,
 };
 
 pub(super) fn node(id: u64) -> Node {

@@ -1,10 +1,10 @@
 //! The placement keeps its invariants under any proposals and failures.
 
+use embergrid_types::{Epoch, Generation, Incarnation, JoinId, NodeId, PartitionId, SupervisorTerm};
 use proptest::prelude::*;
 
 use super::placement::{cluster, node};
 use crate::{Catalog, Command, Configuration, ConfigurationChange, Step, invariants::check_step};
-use embergrid_base::types::{Epoch, Generation, Incarnation, JoinId, NodeId, PartitionId, SupervisorTerm};
 
 /// Something that is proposed: by its numbers, which are made to fit the catalog most of the time.
 #[derive(Clone, Debug)]

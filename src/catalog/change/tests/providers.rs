@@ -1,12 +1,13 @@
 //! The record of a provider's user follows its tokens.
 
+use embergrid_api::resource::Source;
+use embergrid_types::Timestamp;
+
 use super::{
     placement::{applied, cluster},
     users::add,
 };
 use crate::{Action, Catalog, ChangeSet, Command, User, UserClaims};
-use embergrid_api::resource::Source;
-use embergrid_base::types::Timestamp;
 
 const PROVIDER: &str =
     "[provider.sso]\nissuer = 'https://sso'\nclient_id = 'grid'\ngroups = { a = ['read:a'], b = ['read:b'] }";

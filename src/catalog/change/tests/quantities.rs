@@ -1,8 +1,9 @@
 //! A score column keeps its meaning from version to version.
 
+use embergrid_types::Result;
+
 use super::metadata::{binding, toured, version};
 use crate::{Catalog, Command, ElementKind, ModelVersion, OutputRole, OutputSignature};
-use embergrid_base::types::Result;
 
 fn output(name: &str, role: OutputRole, labels: &[&str]) -> OutputSignature {
     OutputSignature::new(name, ElementKind::F32, role, labels.iter().map(|label| (*label).into()).collect())

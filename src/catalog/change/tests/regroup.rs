@@ -1,8 +1,9 @@
 //! A new cluster from the catalog of one node.
 
+use embergrid_types::NodeId;
+
 use super::placement::{cluster, node};
 use crate::{Catalog, Command, Durability, Health, Integrity, Inventory, Node, invariants::check};
-use embergrid_base::types::NodeId;
 
 const SURVIVOR: NodeId = NodeId(3);
 

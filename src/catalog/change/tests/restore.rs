@@ -1,8 +1,10 @@
 //! An open restore, and the ways out of it.
 
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_types::{Class, MapId};
+
 use super::placement::cluster;
-use crate::{Catalog, ClusterHealth, Command, Health, MapFile, MapTarget, Observations, RestoreStep};
-use embergrid_base::types::{Class, MapId};
+use crate::{Catalog, ClusterHealth, Command, Health, MapTarget, Observations, RestoreStep};
 
 fn create(name: &str) -> Command {
     Command::apply_map(&MapFile::plain(name))

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::resource::{Outcome, grant::Grant};
+use embergrid_types::{CatalogVersion, Digest, Timestamp};
 use proptest::prelude::*;
 
 use super::placement::{applied, node};
-use crate::{Catalog, Command, Founding, Grant, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, Response, User};
-use embergrid_api::resource::Outcome;
-use embergrid_base::types::{CatalogVersion, Digest, Timestamp};
+use crate::{Catalog, Command, Founding, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, Response, User};
 
 fn founded(administrator: Option<Digest>) -> Catalog {
     let mut catalog = Catalog::default();

@@ -1,15 +1,17 @@
 //! Verifications: their schedule, and the records that the catalog keeps of them.
 
 use embergrid_api::{
-    report::verification::{Check, Difference},
+    report::{
+        job::JobState,
+        verification::{Check, Difference},
+    },
     resource::map::MapSpec,
 };
-use embergrid_base::types::{JobId, PartitionId, Timestamp};
+use embergrid_types::{JobId, PartitionId, Timestamp};
 
 use super::placement::cluster;
 use crate::{
-    Catalog, Command, FeatureFindings, JobChange, JobPart, JobState, MAX_JOBS, MAX_VERIFICATIONS_OF_A_MAP,
-    NewJob,
+    Catalog, Command, FeatureFindings, JobChange, JobPart, MAX_JOBS, MAX_VERIFICATIONS_OF_A_MAP, NewJob,
 };
 
 const HOUR_MS: i64 = 3_600_000;

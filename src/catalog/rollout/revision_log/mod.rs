@@ -12,16 +12,19 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::{
+    report::revisions::{RevisionLog, RevisionReport, RevisionState},
+    resource::{
+        Json,
+        binding::{BindingFile, BindingSpec},
+    },
+};
+use embergrid_types::{BindingId, Error, MapId, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub use self::retention::{RevisionRef, SurplusRevision};
 pub(crate) use self::retention::{evict, forget, trim};
-use crate::{Binding, BindingFile, BindingSpec, Catalog, Map, Quantity, RECENT_REVISION_BYTES, RestoredMap};
-use embergrid_api::{
-    report::revisions::{RevisionLog, RevisionReport, RevisionState},
-    resource::Json,
-};
-use embergrid_base::types::{BindingId, Error, MapId, Result, Timestamp};
+use crate::{Binding, Catalog, Map, Quantity, RECENT_REVISION_BYTES, RestoredMap};
 
 /// The revisions by the binding's name, and then by number.
 pub(crate) type RevisionLogs = BTreeMap<String, BTreeMap<u32, Arc<Revision>>>;

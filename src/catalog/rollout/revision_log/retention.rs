@@ -9,11 +9,11 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{BindingId, Error, MapId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::Revision;
 use crate::{Binding, Catalog, MAX_REVISION_LOG_BYTES, RECENT_REVISION_BYTES, RECENT_REVISIONS};
-use embergrid_base::types::{BindingId, Error, MapId, Result};
 
 /// A way in which a row names a revision, with the revision's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use embergrid_types::{Incarnation, NodeId, PartitionId};
+
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::{
     Catalog, Command, Configuration, ConfigurationChange, Node, Step, invariants::check_step,
     supervisor::Headroom,
 };
-use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
 pub(super) fn drain(id: u64) -> Command {
     Command::DrainNode { node: NodeId(id), incarnation: Incarnation(1) }

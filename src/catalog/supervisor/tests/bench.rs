@@ -5,13 +5,14 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
+
 use crate::{
     Catalog, Command, Durability, Founding, Node, Response,
     supervisor::{
         Beacon, DiskUse, Effect, Grant, Headroom, Input, MemoryUse, ProposalId, Settings, Supervisor,
     },
 };
-use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
 pub(super) fn node(id: u64) -> Node {
     Node {

@@ -1,6 +1,7 @@
+use embergrid_types::{Error, Incarnation, NodeId, Now};
+
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::{Command, supervisor::Input};
-use embergrid_base::types::{Error, Incarnation, NodeId, Now};
 
 #[test]
 fn a_node_that_is_silent_for_the_timeout_fails() {

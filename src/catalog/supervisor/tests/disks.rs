@@ -1,12 +1,13 @@
 //! Disks that stay full or hang.
 
+use embergrid_types::NodeId;
+
 use super::{
     balance::assert_even,
     bench::{Bench, durable_cluster},
     restarts::{health, run},
 };
 use crate::{ClusterHealth, Health, NodeState, Observations, supervisor::Headroom};
-use embergrid_base::types::NodeId;
 
 const ALL: &[u64] = &[1, 2, 3];
 

@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
+use embergrid_types::{Epoch, Generation, NodeId, PartitionId};
+
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::{Command, Configuration, ConfigurationChange, Health, Response, Step, supervisor::Headroom};
-use embergrid_base::types::{Epoch, Generation, NodeId, PartitionId};
 
 fn targets(command: &Command) -> Vec<(u16, u64)> {
     let Command::Configure(changes) = command else { panic!("{command:?}") };

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::{Incarnation, NodeId, PartitionId};
+
 use super::{
     balance::assert_even,
     bench::{Bench, durable, durable_cluster},
@@ -12,7 +14,6 @@ use crate::{
     invariants::check_step,
     supervisor::{Beacon, Input, MemoryUse, NetworkLink, Reach, Settings, Supervisor},
 };
-use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
 /// The cluster around node 1, which leads. All nodes vote.
 struct Network {

@@ -1,12 +1,13 @@
 //! A sole holder is moved, in a cluster that needs two in sync. Node 2 is primary of the partition, node 3
 //! fell away and stayed eligible, and then node 2 falls silent.
 
+use embergrid_types::{Error, JoinId, NodeId, PartitionId, SupervisorTerm};
+
 use super::bench::{Bench, cluster, fail};
 use crate::{
     Catalog, Command, Configuration, ConfigurationChange, Response, Step,
     supervisor::{Effect, ProposalId},
 };
-use embergrid_base::types::{Error, JoinId, NodeId, PartitionId, SupervisorTerm};
 
 const PARTITION: PartitionId = PartitionId(2);
 

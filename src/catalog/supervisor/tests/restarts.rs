@@ -1,5 +1,7 @@
 //! Planned restarts, and the startup check.
 
+use embergrid_types::{Incarnation, NodeId};
+
 use super::{
     balance::{answer_all, assert_even, drain},
     bench::{Bench, cluster, durable, durable_cluster, fail, node},
@@ -8,7 +10,6 @@ use crate::{
     Catalog, ClusterHealth, Command, Health, Holdup, Integrity, Inventory, NodeState, Observations, Restart,
     Step, invariants::check_step, supervisor::Headroom,
 };
-use embergrid_base::types::{Incarnation, NodeId};
 
 const WAIT_MS: u64 = 60_000;
 

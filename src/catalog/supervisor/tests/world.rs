@@ -8,13 +8,14 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{Error, Incarnation, NodeId, Now, PartitionId, Result};
+
 use super::bench::{cluster, node};
 use crate::{
     Catalog, Command, ConfigurationChange, Replica, Response, Step,
     invariants::check_step,
     supervisor::{Beacon, Effect, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
 };
-use embergrid_base::types::{Error, Incarnation, NodeId, Now, PartitionId, Result};
 
 const NODES: u64 = 4;
 const PARTITIONS: u16 = 8;

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
+use embergrid_catalog::{CropRounding, Extent, ImageFile, Interpolation, OutputFile};
+use embergrid_types::{Error, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{classifier, json, logits, number, unsupported};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{CropRounding, Extent, ImageFile, Interpolation, OutputFile};
 
 /// The share of the shorter side that a crop keeps, unless the configuration states it.
 const CROP_PCT: f64 = 0.875;

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
+use embergrid_catalog::{Activation, OutputFile, Pooling, TextFile};
+use embergrid_engine::processing::MAX_TOKENS;
+use embergrid_types::{Error, Result};
 use serde_json::Value;
 
 use super::{Overrides, TOKENIZER, classifier, json, logits, number, unsupported};
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{Activation, OutputFile, Pooling, TextFile};
-use embergrid_engine::processing::MAX_TOKENS;
 
 /// These architectures number their positions from 2.
 const OFFSET_POSITIONS: [&str; 4] = ["camembert", "mpnet", "roberta", "xlm-roberta"];

@@ -1,6 +1,11 @@
 //! Converts the values of a file to tensor elements.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_base::row::{Kind, Scalar};
+use embergrid_catalog::NullPolicy;
+use embergrid_engine::{Data, Tensor};
+use embergrid_node::scoring::{find_feature, tensor_shape};
+use embergrid_types::{Error, Result};
 use serde_json::{Map, Value};
 
 use super::{
@@ -8,13 +13,6 @@ use super::{
     plan::{Feature, Input, Plan},
 };
 use crate::rows::{Cells, Record};
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::{Error, Result},
-};
-use embergrid_core::catalog::NullPolicy;
-use embergrid_engine::{Data, Tensor};
-use embergrid_node::scoring::{find_feature, tensor_shape};
 
 /// Collects rows into tensors.
 #[derive(Debug)]

@@ -10,17 +10,15 @@ use std::{
     path::Path,
 };
 
+use embergrid_base::row::{Kind, parse_json};
+use embergrid_engine::Tensor;
+use embergrid_types::{Error, Result};
+use gather::Gathering;
+use plan::Plan;
 use serde_json::{Map, Value};
 
 use super::local::Local;
 use crate::rows::{Dialect, Format, Records, unreadable};
-use embergrid_base::{
-    row::{Kind, parse_json},
-    types::{Error, Result},
-};
-use embergrid_engine::Tensor;
-use gather::Gathering;
-use plan::Plan;
 
 /// Rows that are run together.
 const ROWS: usize = 256;

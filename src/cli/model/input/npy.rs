@@ -2,9 +2,10 @@
 
 use std::io::{ErrorKind, Read};
 
-use super::{Batch, Batches};
-use embergrid_base::types::{Error, Result};
 use embergrid_engine::{DType, Data, Model, Tensor};
+use embergrid_types::{Error, Result};
+
+use super::{Batch, Batches};
 
 /// The longest header.
 const MAX_HEADER_BYTES: usize = 64 << 10;

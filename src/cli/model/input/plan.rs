@@ -1,13 +1,12 @@
 //! The mapping from the values of a row to the model's inputs.
 
-use super::super::local::Local;
-use embergrid_base::types::{CategoryValues, Error, Result, nearest};
-use embergrid_core::{
-    binding::Codes,
-    catalog::{InputSignature, NullPolicy},
-};
+use embergrid_catalog::{InputSignature, NullPolicy};
+use embergrid_core::binding::Codes;
 use embergrid_engine::{DType, Dim, Missing, Port};
 use embergrid_node::scoring::{Signature, find_feature};
+use embergrid_types::{CategoryValues, Error, Result, nearest};
+
+use super::super::local::Local;
 
 /// The mapping from the values of a row to the model's inputs.
 #[derive(Debug)]

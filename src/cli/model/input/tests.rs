@@ -1,8 +1,9 @@
 use std::{fs, io::Write};
 
+use embergrid_engine::Data;
+
 use super::*;
 use crate::model::local::BackendFlag;
-use embergrid_engine::Data;
 
 fn breast_cancer() -> Local {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1");

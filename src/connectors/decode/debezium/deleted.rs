@@ -3,12 +3,11 @@
 //! By default PostgreSQL logs only the primary key of a deleted row. Debezium fills the other columns with
 //! dummies: null, zero, or the column's default. Nothing in the event marks them.
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result, Timestamp};
+
 use super::image::{Image, is_added};
 use crate::decode::{Field, Fields, Input, Metadata, Old, tree::Datum};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result, Timestamp},
-};
 
 /// The most columns of a primary key in PostgreSQL.
 const MAX_KEY_COLUMNS: usize = 32;

@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
+use embergrid_types::{Error, Result, Timestamp, shown_name};
+
 use super::{DELETED, is_true};
 use crate::decode::{Input, Metadata, tree::Datum};
-use embergrid_base::types::{Error, Result, Timestamp, shown_name};
 
 static OP_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__op"));
 static OLD_KEY_HEADER: LazyLock<Input> = LazyLock::new(|| Input::named("__debezium.oldkey"));

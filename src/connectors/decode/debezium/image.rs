@@ -1,15 +1,13 @@
 //! A row image: the fields of a row before or after a change.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use embergrid_base::row::{Kind, Scalar, special_float};
+use embergrid_types::{Error, Result};
 
 use super::event::Event;
 use crate::decode::{
     Field, Fields, Input, Mapping, Metadata,
     tree::{Datum, Row, infinite_time},
-};
-use embergrid_base::{
-    row::{Kind, Scalar, special_float},
-    types::{Error, Result},
 };
 
 /// Debezium's placeholder for a large value that an update has not changed.

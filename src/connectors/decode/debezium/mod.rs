@@ -12,6 +12,12 @@ mod image;
 #[cfg(test)]
 mod tests;
 
+use embergrid_api::resource::source::WriteMode;
+use embergrid_base::row::Scalar;
+use embergrid_catalog::DeleteEffect;
+use embergrid_core::partition::RecordOp;
+use embergrid_types::{Error, Result};
+
 use self::{
     deleted::Deleted,
     event::{Event, Op},
@@ -19,12 +25,6 @@ use self::{
 };
 use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
 use crate::definition::SourceDefinition;
-use embergrid_api::resource::source::WriteMode;
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
-use embergrid_core::{catalog::DeleteEffect, partition::RecordOp};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";

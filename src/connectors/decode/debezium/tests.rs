@@ -1,12 +1,12 @@
 //! Cases that the recordings in `tests/connectors/debezium` do not have.
 
+use embergrid_core::partition::{RecordOp, ReplacementKind};
 use serde_json::{Value, json};
 
 use crate::{
     decode::{Decoder, Metadata, Writes},
     definition::SourceDefinition,
 };
-use embergrid_core::partition::{RecordOp, ReplacementKind};
 
 const MAP: &str = "key = { name = 'id', type = 'i64', affinity = 'shop' }
 columns = [{ name = 'shop', type = 'i64' }, { name = 'n', type = 'f64', nullable = true }]";

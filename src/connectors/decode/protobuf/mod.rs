@@ -5,12 +5,12 @@ mod value;
 
 use std::fmt::Display;
 
+use embergrid_types::{Error, Result, nearest, shown_name};
 use prost::{Message as _, encoding::decode_varint};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, prost_types::FileDescriptorSet};
 
 use self::path::Path;
 use super::{Field, Fields, Input, Mapping};
-use embergrid_base::types::{Error, Result, nearest, shown_name};
 
 /// The largest descriptor set.
 pub(super) const MAX_DESCRIPTOR_BYTES: u64 = 4 << 20;

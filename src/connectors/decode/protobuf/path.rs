@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use embergrid_types::Result;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value};
 
 use super::value::{self, is_json};
 use crate::decode::{Field, Step};
-use embergrid_base::types::Result;
 
 /// A path that is resolved against a message type.
 pub(super) struct Path {

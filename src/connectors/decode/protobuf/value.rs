@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Timestamp;
 use prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, Value};
 use serde_json::Value as Json;
 
 use crate::decode::Field;
-use embergrid_base::{row::Scalar, types::Timestamp};
 
 /// Whether a message type is one of those that stand for JSON.
 pub(super) fn is_json(message: &MessageDescriptor) -> bool {

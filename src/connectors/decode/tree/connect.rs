@@ -3,12 +3,10 @@
 use std::mem;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result};
 
 use super::{Datum, Logical, Member, json};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
 
 const TYPES: [&str; 12] = [
     "struct", "string", "int64", "int32", "int16", "int8", "double", "float", "boolean", "bytes", "array",

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use embergrid_base::row::Scalar;
+use embergrid_core::mapping::Name;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::{Datum, EXACT_BELOW, MAX_VALUES};
-use embergrid_base::row::Scalar;
-use embergrid_core::mapping::Name;
 
 pub(super) fn parse(text: &[u8]) -> serde_json::Result<Datum<'_>> {
     let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(Error::custom)?);

@@ -1,9 +1,11 @@
 //! The logical types of Avro, Kafka Connect and Debezium: what a schema says that a number or some bytes
 //! stand for.
 
-use super::{Datum, EXACT_BELOW};
-use embergrid_base::{row::Scalar, types::Timestamp};
+use embergrid_base::row::Scalar;
 use embergrid_service::row_files::logical::{decimal_text, uuid_text};
+use embergrid_types::Timestamp;
+
+use super::{Datum, EXACT_BELOW};
 
 const DAY_MS: i64 = 86_400_000;
 

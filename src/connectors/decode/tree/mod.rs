@@ -6,15 +6,13 @@ mod logical;
 
 use std::borrow::Cow;
 
+use embergrid_base::row::{Kind, Scalar, parse_lossless, scalar_to_json};
+use embergrid_service::row_files::logical::time_text;
+use embergrid_types::{Error, Result};
 use serde_json::Value;
 
 pub(crate) use self::logical::{Logical, infinite_time};
 use super::{Field, Fields, Input, Mapping, Step};
-use embergrid_base::{
-    row::{Kind, Scalar, parse_lossless, scalar_to_json},
-    types::{Error, Result},
-};
-use embergrid_service::row_files::logical::time_text;
 
 /// The most values of a tree.
 pub(crate) const MAX_VALUES: usize = 100_000;

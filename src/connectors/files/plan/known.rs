@@ -6,6 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_catalog::MAX_FINISHED_FILES;
+use embergrid_types::Offset;
+
 use super::{Losses, Planner};
 use crate::files::{
     framing::Checksum,
@@ -14,8 +17,6 @@ use crate::files::{
     registry::{Entry, Registry},
     warnings::Finding,
 };
-use embergrid_base::types::Offset;
-use embergrid_core::catalog::MAX_FINISHED_FILES;
 
 /// A file up to this length is verified in full after each append.
 const SHORT_BYTES: u64 = 256 << 10;

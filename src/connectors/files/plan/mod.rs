@@ -16,13 +16,14 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::Offset;
+
 use super::{
     listing::{File, Listing},
     mark::Extent,
     registry::Registry,
     warnings::Finding,
 };
-use embergrid_base::types::Offset;
 
 /// The contents of the listed files. An answer is none if the file cannot be read now.
 pub(super) trait Contents {

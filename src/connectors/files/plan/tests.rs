@@ -1,3 +1,5 @@
+use embergrid_catalog::Split;
+use embergrid_types::SplitId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -10,8 +12,6 @@ use crate::files::{
     framing::Checksum,
     listing::{Body, tag},
 };
-use embergrid_base::types::SplitId;
-use embergrid_core::catalog::Split;
 
 /// Path, inode and content, in which each letter is a record. Inode 0 makes it a lake file.
 type Stored = (&'static str, u32, &'static str);

@@ -2,6 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
+use embergrid_types::Offset;
+
 use super::{Origin, Planner, rotations::Rotations};
 use crate::files::{
     listing::{File, Place, tag},
@@ -9,7 +11,6 @@ use crate::files::{
     registry::Registry,
     warnings::Finding,
 };
-use embergrid_base::types::Offset;
 
 /// The most files that a possible copy is compared with: the latest ones that begin alike.
 const MAX_ORIGINALS: usize = 8;

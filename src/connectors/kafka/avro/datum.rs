@@ -1,11 +1,10 @@
 //! Decodes Avro data into a tree that borrows its strings and bytes.
 
+use embergrid_base::row::Scalar;
+use embergrid_types::{Error, Result};
+
 use super::schema::{Origin, RecordField, Schema, Type};
 use crate::decode::tree::{Datum, Logical, MAX_VALUES, Member};
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
 
 /// The deepest nesting of types, in which unions and references count too.
 pub(super) const MAX_DEPTH: usize = 96;

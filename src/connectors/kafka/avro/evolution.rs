@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use embergrid_base::row::Scalar;
 use serde_json::{Map, Value};
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     schema::{Origin, RecordField, Schema, Type},
 };
 use crate::decode::tree::{Datum, MAX_VALUES, Member};
-use embergrid_base::row::Scalar;
 
 impl Schema {
     /// Adds to each record the fields that it has in `later`, by an alias or else by a default.

@@ -10,10 +10,10 @@ pub(super) use self::schema::Schema;
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Result;
     use serde_json::{Value, json};
 
     use super::*;
-    use embergrid_base::types::Result;
 
     fn schema(fields: Value) -> Schema {
         let schema = json!({"type": "record", "name": "R", "namespace": "n", "fields": fields});

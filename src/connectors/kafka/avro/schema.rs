@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
+use embergrid_types::{Error, Result};
 use serde_json::Value;
 
 use crate::decode::tree::{Datum, Logical};
-use embergrid_base::types::{Error, Result};
 
 /// A writer's schema.
 pub(in crate::kafka) struct Schema {

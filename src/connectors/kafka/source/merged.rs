@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_api::resource::warning::WarningKind;
+use embergrid_core::ingest::Tail;
+use embergrid_types::{Offset, Result, SplitId};
 use futures_util::FutureExt;
 use tokio::{sync::Notify, time::timeout};
 
@@ -11,9 +14,6 @@ use crate::{
     kafka::{queues::Queue, reader::Batches, tail::TailDetector},
     source::MergeWriter,
 };
-use embergrid_api::resource::warning::WarningKind;
-use embergrid_base::types::{Offset, Result, SplitId};
-use embergrid_core::ingest::Tail;
 
 /// During a backlog, all partitions are polled at this interval in microseconds, and in between only the
 /// wanted ones.

@@ -4,6 +4,9 @@ mod merged;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_api::resource::{connection::KafkaConnection, source::Start};
+use embergrid_catalog::{Seek, SplitChange};
+use embergrid_types::{Error, Offset};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use rdkafka::error::RDKafkaErrorCode as Code;
@@ -29,9 +32,6 @@ use crate::{
     source::{Item, SourceTask, SplitWriter},
     status::Lag,
 };
-use embergrid_api::resource::{connection::KafkaConnection, source::Start};
-use embergrid_base::types::{Error, Offset};
-use embergrid_core::catalog::{Seek, SplitChange};
 
 const METADATA_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use embergrid_types::{Error, Result};
 use tokio_postgres::{Row, types::ToSql};
 
 use super::{cell::Cell, layout::Cells, statement::Statement};
@@ -9,7 +10,6 @@ use crate::postgres::{
     error::{failed, rejection},
     session::Session,
 };
-use embergrid_base::types::{Error, Result};
 
 /// After so many refused rows in succession, rows are tried singly. Bisection would take two statements for
 /// each.

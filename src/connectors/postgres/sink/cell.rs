@@ -2,10 +2,10 @@
 //! as text.
 
 use bytes::BytesMut;
+use embergrid_base::row::Scalar;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 use crate::postgres::text;
-use embergrid_base::row::Scalar;
 
 /// The value of one column in one row.
 #[derive(Clone, Copy, Debug)]

@@ -1,11 +1,12 @@
 //! Queries of the server's catalog about the table of a sink.
 
+use embergrid_types::Result;
+
 use crate::postgres::{
     error::failed,
     session::Session,
     table::{Table, WRITABLE_COLUMN},
 };
-use embergrid_base::types::Result;
 
 /// An expression for the names and types of the columns of the table `$1`, by which a sink notices
 /// `ALTER TABLE`.

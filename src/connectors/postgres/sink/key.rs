@@ -1,7 +1,8 @@
 //! Chooses the columns that identify a row in a table. It does no I/O.
 
+use embergrid_types::{Error, Result};
+
 use crate::postgres::table::quote;
-use embergrid_base::types::{Error, Result};
 
 /// The key of a sink's table.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,5 +1,9 @@
 //! The columns that a sink writes. It does no I/O.
 
+use embergrid_base::row::{Kind, RowRef, Scalar};
+use embergrid_catalog::Map;
+use embergrid_core::store::Record;
+use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
 use tokio_postgres::types::Type;
 
 use super::cell::Cell;
@@ -7,11 +11,6 @@ use crate::postgres::{
     table::{Table, check_identifier, quote},
     text,
 };
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar},
-    types::{Error, Key, KeyKind, KeyRef, Result},
-};
-use embergrid_core::{catalog::Map, store::Record};
 
 /// The value of each column of a row.
 pub(super) type Cells<'a> = Vec<Cell<'a>>;

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::{row::Kind, topology::partition_of};
+use embergrid_types::{PartitionId, Result};
 use tokio_postgres::types::Type;
 
 use super::{
@@ -18,11 +20,6 @@ use super::{
 use crate::{
     definition::SinkDefinition,
     postgres::{error::failed, session::Session, table::quote},
-};
-use embergrid_base::{
-    row::Kind,
-    topology::partition_of,
-    types::{PartitionId, Result},
 };
 
 /// The columns of the table of marks: `c1` is the key, and `c2` the affinity.

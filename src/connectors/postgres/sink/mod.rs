@@ -15,6 +15,9 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::{connection::PostgresConnection, warning::WarningKind};
+use embergrid_catalog::Checkpoint;
+use embergrid_types::{Error, Key, Result};
 use futures_util::future::BoxFuture;
 use tokio_postgres::types::Type;
 
@@ -34,9 +37,6 @@ use crate::{
     sink::{Change, Item, Op, Policy, Rejected, Rivals, Target},
     status::TaskStatus,
 };
-use embergrid_api::resource::{connection::PostgresConnection, warning::WarningKind};
-use embergrid_base::types::{Error, Key, Result};
-use embergrid_core::catalog::Checkpoint;
 
 const POLICY: Policy = Policy {
     max_bytes: 4 << 20,

@@ -1,7 +1,8 @@
 //! Finds the columns of a table that are less precise than those of the map. It does no I/O.
 
-use super::layout::{Layout, type_name};
 use embergrid_base::row::Kind;
+
+use super::layout::{Layout, type_name};
 
 /// A warning of the imprecise columns. `declared` has the name and the type of each column of the table.
 pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)]) -> Option<String> {

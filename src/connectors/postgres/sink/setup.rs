@@ -1,5 +1,8 @@
 //! Creates and extends the tables of a sink.
 
+use embergrid_api::resource::sink::{Removals, SinkSpec};
+use embergrid_types::{Error, Result};
+
 use super::{
     batch, describe,
     key::{Candidates, TableKey},
@@ -16,8 +19,6 @@ use crate::{
     },
     sink::Rivals,
 };
-use embergrid_api::resource::sink::{Removals, SinkSpec};
-use embergrid_base::types::{Error, Result};
 
 /// The comment of a table that a sink has created. Only such a table gets new columns.
 const MANAGED: &str = "Created by an Embergrid sink, which adds the new columns of its map.";

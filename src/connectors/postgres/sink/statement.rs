@@ -1,5 +1,7 @@
 //! The statements that write many rows at once. It does no I/O.
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Error;
 use tokio_postgres::types::Type;
 
 use super::{
@@ -7,7 +9,6 @@ use super::{
     layout::{Cells, Layout, Output, list, names, prefixed},
 };
 use crate::postgres::table::quote;
-use embergrid_base::{row::Scalar, types::Error};
 
 /// SQL that takes an array for each of the first columns of a layout. It is never prepared under a name, as a
 /// connection pooler may give each transaction another session.

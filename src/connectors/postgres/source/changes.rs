@@ -2,6 +2,9 @@
 //! [`Reconciler`].
 
 use bytes::Buf;
+use embergrid_catalog::DeleteEffect;
+use embergrid_core::reconciler::{Reconciler, Step, position};
+use embergrid_types::{Offset, Result, Timestamp};
 use pg_walstream::protocol::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
 
 use super::{
@@ -17,11 +20,6 @@ use crate::{
     files::Scratch,
     postgres::error::unexpected,
     source::{Context, Item},
-};
-use embergrid_base::types::{Offset, Result, Timestamp};
-use embergrid_core::{
-    catalog::DeleteEffect,
-    reconciler::{Reconciler, Step, position},
 };
 
 /// PostgreSQL counts microseconds from the year 2000.

@@ -1,18 +1,21 @@
 //! The requirements of a source on the server, the role and the table.
 
+use embergrid_api::resource::source::Start;
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::{Error, Result};
+
 use super::{
     members::{self, Member},
     publication,
     reading::Reading,
 };
-use crate::decode::Part;
-use crate::postgres::{
-    session::{APPLICATION, Session},
-    table::quote,
+use crate::{
+    decode::Part,
+    postgres::{
+        session::{APPLICATION, Session},
+        table::quote,
+    },
 };
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::DeleteEffect;
 
 /// Refuses a server or a role with which no slot can be made.
 pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str) -> Result<()> {

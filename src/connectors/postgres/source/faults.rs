@@ -1,7 +1,8 @@
 //! The reasons why a source stops for its user, with their remedies.
 
+use embergrid_types::Error;
+
 use crate::{definition::SourceDefinition, fault::Fault};
-use embergrid_base::types::Error;
 
 pub(super) fn no_table(source: &SourceDefinition) -> Error {
     Error::invalid(format!("the table `{}` does not exist", source.entry.spec.location()))

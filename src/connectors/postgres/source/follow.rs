@@ -9,6 +9,8 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::resource::warning::WarningKind;
+use embergrid_types::Result;
 use parking_lot::Mutex;
 
 use super::{
@@ -26,8 +28,6 @@ use crate::{
     postgres::session::{Server, Session},
     source::{SourceTask, SplitWriter},
 };
-use embergrid_api::resource::warning::WarningKind;
-use embergrid_base::types::Result;
 
 /// One attempt of a source that has its position.
 pub(super) struct Follower<'a> {

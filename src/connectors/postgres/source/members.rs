@@ -3,11 +3,11 @@
 //! The members are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take
 //! locks.
 
+use embergrid_types::Result;
 use serde::Deserialize;
 
 use super::publication::Publication;
 use crate::postgres::{session::Session, table::Table};
-use embergrid_base::types::Result;
 
 /// One member, and its place in the source's publication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

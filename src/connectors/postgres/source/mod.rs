@@ -26,13 +26,14 @@ mod waits;
 
 use std::time::Duration;
 
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_types::Result;
+
 use self::{follow::Follower, reading::Reading, scan::Scan, slot::Slot};
 use super::session::Server;
 use crate::{
     adapter::Checked, definition::SourceDefinition, fault::Fallible, source::SourceTask, status::TaskStatus,
 };
-use embergrid_api::resource::connection::PostgresConnection;
-use embergrid_base::types::Result;
 
 /// Checks the server, the role and the table. Returns up to `preview` of the table's rows.
 pub(crate) async fn check_source(

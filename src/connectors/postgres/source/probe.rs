@@ -1,6 +1,8 @@
 //! The replication stream, for `tests/fuzz`.
 
 use bytes::Bytes;
+use embergrid_core::partition::RecordOp;
+use embergrid_types::{Key, Offset, Result};
 
 use super::{
     changes::{Changes, Obstacle},
@@ -11,8 +13,6 @@ use super::{
     rows::Domains,
 };
 use crate::{decode::Probe, postgres::table::Table};
-use embergrid_base::types::{Key, Offset, Result};
-use embergrid_core::partition::RecordOp;
 
 impl Probe {
     /// Decodes messages of `pgoutput`, up to the first that is malformed. All tables count as members.

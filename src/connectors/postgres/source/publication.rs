@@ -4,6 +4,7 @@
 //! own publication lists a partitioned table only if future partitions will get one, and otherwise lists the
 //! members that have one.
 
+use embergrid_types::Result;
 use serde::Deserialize;
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     reading::Reading,
 };
 use crate::{definition::SourceDefinition, postgres::session::Session};
-use embergrid_base::types::Result;
 
 /// The settings of a publication. One that does not exist has those of a source's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::resource::source::WriteMode;
+use embergrid_catalog::DeleteEffect;
+use embergrid_types::Result;
+
 use super::{
     members::{self, Member},
     publication::{self, Publication},
@@ -15,9 +19,6 @@ use crate::{
         table::{Table, TableColumn},
     },
 };
-use embergrid_api::resource::source::WriteMode;
-use embergrid_base::types::Result;
-use embergrid_core::catalog::DeleteEffect;
 
 /// A source with its table: all that is needed to decode rows.
 pub(super) struct Reading<'a> {

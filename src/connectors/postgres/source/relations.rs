@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_core::reconciler::RowId;
+use embergrid_types::Result;
 use pg_walstream::protocol::{ColumnInfo, TupleData};
 
 use super::{
@@ -14,8 +16,6 @@ use super::{
     snapshot::Snapshot,
 };
 use crate::{decode::Old, postgres::error::unexpected};
-use embergrid_base::types::Result;
-use embergrid_core::reconciler::RowId;
 
 /// The meaning of a table's changes.
 #[derive(Clone, Copy, PartialEq, Eq)]

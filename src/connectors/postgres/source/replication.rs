@@ -3,6 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use embergrid_types::{Error, Result};
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::{
     authentication::{
@@ -27,7 +28,6 @@ use crate::{
         table::quote,
     },
 };
-use embergrid_base::types::{Error, Result};
 
 /// The tag and the length of a message.
 const HEADER_BYTES: usize = 5;

@@ -1,6 +1,8 @@
 //! Decodes a dead letter again, from the present state of its row in the table.
 
 use bytes::Bytes;
+use embergrid_api::resource::connection::PostgresConnection;
+use embergrid_types::{Error, Result};
 use futures_util::future::BoxFuture;
 use tokio_postgres::SimpleQueryMessage;
 
@@ -25,8 +27,6 @@ use crate::{
         retry::{RetryDecoder, incomplete},
     },
 };
-use embergrid_api::resource::connection::PostgresConnection;
-use embergrid_base::types::{Error, Result};
 
 /// A lookup holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";

@@ -1,6 +1,8 @@
 //! Maps the tuples of one change to records, without regard to the other changes of its transaction.
 
 use bytes::Bytes;
+use embergrid_core::reconciler::{Mapped, RowId, Step, TupleChange, position};
+use embergrid_types::{Error, Key, Offset, Result, Timestamp};
 use pg_walstream::protocol::TupleData;
 
 use super::{
@@ -12,8 +14,6 @@ use crate::{
     decode::{Change, Metadata, Old, Writes},
     source::{Context, Decoded, Item, context::Operation},
 };
-use embergrid_base::types::{Error, Key, Offset, Result, Timestamp};
-use embergrid_core::reconciler::{Mapped, RowId, Step, TupleChange, position};
 
 /// An insert, an update or a delete in the stream.
 pub(super) struct RowChange<'a> {

@@ -3,6 +3,12 @@
 use std::{borrow::Cow, cell::OnceCell, collections::BTreeMap};
 
 use bytes::Bytes;
+use embergrid_base::{
+    row,
+    row::{Scalar, parse_lossless},
+};
+use embergrid_core::ingest::DeadLetter;
+use embergrid_types::{Error, Offset, Result, Timestamp};
 use pg_walstream::protocol::TupleData;
 use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
@@ -13,11 +19,6 @@ use crate::{
     postgres::{error::failed, session::Session, text},
     source::{Context, Decoded, Item, context::Operation},
 };
-use embergrid_base::{
-    row::{self, Scalar, parse_lossless},
-    types::{Error, Offset, Result, Timestamp},
-};
-use embergrid_core::ingest::DeadLetter;
 
 /// The base type of each domain of a database.
 #[derive(Default)]
@@ -283,7 +284,7 @@ mod tests {
 
     /// The field at a path such as `items[1].sku`.
     fn input(index: usize, path: &str) -> Input {
-        let parsed = embergrid_core::expr::RecordExpr::parse(path).unwrap();
+        let parsed = embergrid_definitions::expr::RecordExpr::parse(path).unwrap();
         Input::new(index, parsed.as_field().unwrap().steps.clone())
     }
 

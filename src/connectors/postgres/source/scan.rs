@@ -5,6 +5,7 @@
 
 use std::{pin::Pin, time::Duration};
 
+use embergrid_types::{Error, Result};
 use futures_util::TryStreamExt;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
 
@@ -21,7 +22,6 @@ use crate::{
         table::quote,
     },
 };
-use embergrid_base::types::{Error, Result};
 
 /// The rows of one `FETCH`, which the server buffers.
 const FETCH_ROWS: u64 = 16_384;

@@ -1,5 +1,9 @@
 //! Positions a source that is new, was reset, or is to skip what is missing.
 
+use embergrid_api::resource::source::Start;
+use embergrid_catalog::{Seek, SplitChange};
+use embergrid_types::{Offset, Result};
+
 use super::{
     baseline::{Baseline, Fingerprint},
     check, faults, publication,
@@ -9,9 +13,6 @@ use super::{
     splits::{self, Identity},
 };
 use crate::{definition::SourceDefinition, postgres::session::Session, source::SourceTask};
-use embergrid_api::resource::source::Start;
-use embergrid_base::types::{Offset, Result};
-use embergrid_core::catalog::{Seek, SplitChange};
 
 /// Finds the position, and commits it.
 pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Result<()> {

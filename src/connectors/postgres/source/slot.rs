@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use embergrid_types::{Error, Result};
 use tokio_postgres::types::PgLsn;
 
 use super::publication;
@@ -12,7 +13,6 @@ use crate::{
         session::Session,
     },
 };
-use embergrid_base::types::{Error, Result};
 
 /// A terminated walsender is given 5 s to exit.
 const EVICTION_ATTEMPTS: u32 = 100;

@@ -10,6 +10,8 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_core::partition::{RecordOp, ReplacementKind, SnapshotKind};
+use embergrid_types::{Error, Offset, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -28,8 +30,6 @@ use crate::{
     source::{Context, Decoded, Item, SourceTask, SplitWriter, context::Operation},
     status::Lag,
 };
-use embergrid_base::types::{Error, Offset, Result, Timestamp};
-use embergrid_core::partition::{RecordOp, ReplacementKind, SnapshotKind};
 
 /// The watermark of a partition that has all its rows of the snapshot, and is swept.
 pub(super) const COMPLETE: Offset = Offset::new(i64::MAX as u64);

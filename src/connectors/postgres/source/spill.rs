@@ -2,8 +2,9 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
-use crate::files::Scratch;
 use embergrid_core::reconciler::Buffer;
+
+use crate::files::Scratch;
 
 /// The bytes from which on records go to the file.
 const MEMORY_BYTES: usize = 2 << 20;

@@ -1,12 +1,12 @@
 //! The splits of a source. Their identities hold its state as JSON, so the state changes atomically with
 //! them.
 
+use embergrid_catalog::{Split, SplitChange};
+use embergrid_types::{Error, Offset, Result, SplitId};
 use serde::{Deserialize, Serialize};
 
 use super::{baseline::Baseline, snapshot::Snapshot};
 use crate::source::SourceTask;
-use embergrid_base::types::{Error, Offset, Result, SplitId};
-use embergrid_core::catalog::{Split, SplitChange};
 
 /// The identity of a split. A source has at most one of each kind.
 #[derive(Serialize, Deserialize)]

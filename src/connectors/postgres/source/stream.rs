@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use embergrid_types::{Offset, Result, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -22,7 +23,6 @@ use crate::{
     fault::{Fallible, Fault},
     status::Lag,
 };
-use embergrid_base::types::{Offset, Result, Timestamp};
 
 /// The interval of status updates, of measuring the lag, and at least of polling the catalog.
 const TICK: Duration = Duration::from_secs(1);

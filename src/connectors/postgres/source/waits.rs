@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use embergrid_types::Result;
+
 use super::members;
 use crate::postgres::session::Session;
-use embergrid_base::types::Result;
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// The server flushes an asynchronous commit within three times `wal_writer_delay`.

@@ -3,6 +3,7 @@
 use std::{fs, path::Path};
 
 use bytes::Bytes;
+use embergrid_types::{Digest, Error};
 use openraft::storage::RaftLogStorage;
 
 use super::{rng::Rng, runtime};
@@ -13,7 +14,6 @@ use crate::{
     log::Log,
     raft::Vote,
 };
-use embergrid_base::types::{Digest, Error};
 
 /// Flips each bit of a file in turn and calls `look`, then restores the file.
 fn flip_each(file: &Path, mut look: impl FnMut(usize)) {

@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::{Command, Founding, Node};
+use embergrid_types::NodeId;
 use openraft::{
     BasicNode, EntryPayload, Membership, RaftSnapshotBuilder,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
@@ -22,8 +25,6 @@ use crate::{
     opened::Opened,
     raft::{Entry, LogId, SnapshotMeta, StorageError, Vote},
 };
-use embergrid_base::types::NodeId;
-use embergrid_catalog::{Command, Founding, MapFile, Node};
 
 /// The node that owns the disk.
 const ME: NodeId = NodeId(1);

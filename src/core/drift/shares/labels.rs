@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::ShareCounts;
 use embergrid_api::report::drift::VariableKind;
 use embergrid_base::row::Scalar;
+use embergrid_catalog::ShareCounts;
 
 /// The most classes of a label that are counted. One that reaches it is free text, and only its rate is
 /// compared.

@@ -6,6 +6,10 @@ mod windows;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::report::drift::{ShareDrift, VariableKind};
+use embergrid_catalog::{Frequency, Map, ShareCounts};
+use embergrid_definitions::expr::Periodicity;
+
 pub use self::{
     labels::{label_of, label_shares},
     stored::StoredShares,
@@ -16,12 +20,7 @@ use super::{
     fold_change::{BURST_ROWS, Proportion, fold_change},
     statistics::psi,
 };
-use crate::{
-    binding::Decider,
-    catalog::{Frequency, Map, ShareCounts},
-    expr::Periodicity,
-};
-use embergrid_api::report::drift::{ShareDrift, VariableKind};
+use crate::binding::Decider;
 
 /// The outcomes, rules and labels of one revision of a binding.
 #[derive(Debug)]

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{SharePlan, ShareTraffic, label_of, label_shares, labels::has_room, rule_name};
-use crate::catalog::Frequency;
 use embergrid_api::{report::drift::VariableKind, resource::decision::FALLBACK_SUFFIX};
 use embergrid_base::row::{RowRef, Scalar};
+use embergrid_catalog::Frequency;
+
+use super::{SharePlan, ShareTraffic, label_of, label_shares, labels::has_room, rule_name};
 
 /// Counts stored rows for a [`SharePlan`].
 #[derive(Debug)]

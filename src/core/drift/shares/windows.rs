@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use embergrid_api::report::drift::VariableKind;
+use embergrid_catalog::{Frequency, ShareCounts};
 use serde::{Deserialize, Serialize};
 
 use super::labels::{has_room, label_of};
-use crate::{
-    catalog::{Frequency, ShareCounts},
-    drift::windows::{HOUR_US, HOURS},
-};
-use embergrid_api::report::drift::VariableKind;
+use crate::drift::windows::{HOUR_US, HOURS};
 
 /// The window for labels. It always includes a weekly file of chargebacks, even if the next is a day late.
 const LABEL_HOURS: u64 = 8 * HOURS;
@@ -122,12 +120,13 @@ impl ShareTraffic {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_api::report::drift::MAJOR_FOLD_CHANGE;
+    use embergrid_base::row::Scalar;
+
     use super::{
         super::{SharePlan, label_shares},
         *,
     };
-    use embergrid_api::report::drift::MAJOR_FOLD_CHANGE;
-    use embergrid_base::row::Scalar;
 
     const WEEK: u64 = 7 * HOURS;
 

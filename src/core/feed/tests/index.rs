@@ -7,7 +7,7 @@ use super::*;
 /// A partition with the map `orders(shop i32, state str, price f64)`.
 struct Orders {
     stream: Stream,
-    map: Arc<crate::catalog::Map>,
+    map: Arc<embergrid_catalog::Map>,
     effects: Vec<Effect>,
 }
 
@@ -23,7 +23,7 @@ impl Orders {
             Column::new("price", Kind::F64),
         ];
         let schema = Some(Schema::new(SchemaId(0), columns).unwrap());
-        let key_kind = Some(embergrid_base::types::KeyKind::Str);
+        let key_kind = Some(embergrid_types::KeyKind::Str);
         let file = MapFile { schema, key_name: Some("id".into()), key_kind, ..MapFile::plain("orders") };
 
         stream.bench.apply(Command::apply_map(&file));

@@ -5,15 +5,14 @@ mod index;
 
 use std::sync::Arc;
 
+use embergrid_base::row::{Builder, Column, Kind, Scalar, Schema, schema_file::MapFile};
+use embergrid_catalog::Command;
+use embergrid_types::{Class, Epoch, Generation, Key, SchemaId, Seq};
+
 use super::*;
 use crate::{
-    catalog::{Command, MapFile},
     partition::{Limits, Op, PutMode, Ttl, tests::bench::*},
     store::Record,
-};
-use embergrid_base::{
-    row::{Builder, Column, Kind, Scalar, Schema},
-    types::{Class, Epoch, Generation, Key, SchemaId, Seq},
 };
 
 const NOTHING: [&str; 0] = [];

@@ -8,7 +8,8 @@ mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{mutant::Mutant, types::SplitId};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::SplitId;
 
 use self::split::{Head, SplitQueue};
 

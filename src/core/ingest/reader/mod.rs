@@ -9,14 +9,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Backoff, Error, Key, Now, Offset, PartitionId, Result, SplitId};
 
 pub use self::rounds::RecordEvent;
 use self::rounds::Rounds;
 use crate::partition::{BatchReply, RecordOp, SourceBatch, SourceRecord, SplitRange, is_refusal};
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Backoff, Error, Key, Now, Offset, PartitionId, Result, SplitId},
-};
 
 /// The most records of a batch, and the bytes at which it is full. A primary admits all of them in one step.
 const BATCH_RECORDS: usize = 256;

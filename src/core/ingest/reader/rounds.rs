@@ -10,7 +10,8 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 
-use embergrid_base::{load::assign_turns, row::RowRef, types::WindowKey};
+use embergrid_base::{load::assign_turns, row::RowRef};
+use embergrid_types::WindowKey;
 
 use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
 use crate::partition::{MapView, SnapshotKind, SourceRecord};

@@ -1,8 +1,9 @@
 //! Rules 72 to 74 and 93, on a reader of one split into two partitions.
 
+use embergrid_types::{Timestamp, WindowKey};
+
 use super::*;
 use crate::partition::RecordCounts;
-use embergrid_base::types::{Timestamp, WindowKey};
 
 const SPLIT: SplitId = SplitId(1);
 const SECOND: u64 = 1_000_000;

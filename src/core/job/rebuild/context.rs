@@ -1,14 +1,12 @@
 //! The window states of sections, whose rows are in all partitions. Each event is in the rows that are
 //! pulled, in the journal, or in both; or it arrives after the swap, and is in neither.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{PartitionId, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{JobPart, RebuildScope};
+use embergrid_types::{PartitionId, Result};
 
 use super::{barrier, check_unexpired};
 use crate::{
-    catalog::{JobPart, RebuildScope},
     job::{
         Pass,
         pass::Target,

@@ -6,10 +6,9 @@ pub(super) mod swap;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::{
-    topology::partition_of,
-    types::{Class, Error, Key, PartitionId, Result},
-};
+use embergrid_base::topology::partition_of;
+use embergrid_catalog::{JobPart, JobStage, JobTask};
+use embergrid_types::{Class, Error, Key, PartitionId, Result};
 
 use super::{
     Pass,
@@ -17,10 +16,7 @@ use super::{
     pass::Target,
     replay::streams::{ALL_HASHES, Order, Stream, StreamId, Streams},
 };
-use crate::{
-    catalog::{JobPart, JobStage, JobTask},
-    partition::{Barrier, JobWork, Mark, Rebuild, WorkReply},
-};
+use crate::partition::{Barrier, JobWork, Mark, Rebuild, WorkReply};
 
 /// Runs either stage of a rebuild.
 pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {

@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use embergrid_base::{
-    row::RowRef,
-    types::{Key, Result},
+use embergrid_base::row::RowRef;
+use embergrid_catalog::{JobPart, RebuildScope};
+use embergrid_definitions::{
+    expr::{Source, StepBudget},
+    rolling::WindowState,
 };
+use embergrid_types::{Key, Result};
 
 use super::check_unexpired;
 use crate::{
-    catalog::{JobPart, RebuildScope},
-    expr::{Source, StepBudget},
     job::{
         pace::TimeSlice,
         pass::Target,
@@ -21,7 +22,6 @@ use crate::{
         },
     },
     partition::{Mark, created, entity_of},
-    rolling::WindowState,
     store::Record,
 };
 

@@ -5,10 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::{Event, Layout, RowId, WindowState};
+use embergrid_types::{Key, Result};
 
 use crate::{
     job::{
@@ -16,8 +15,7 @@ use crate::{
         pass::Target,
         replay::streams::{Stream, StreamId},
     },
-    partition::{JobWork, Rebuild, RebuiltState, RowId, WorkReply, journalled},
-    rolling::{Event, Layout, WindowState},
+    partition::{JobWork, Rebuild, RebuiltState, WorkReply, journalled},
     store::Record,
 };
 

@@ -4,16 +4,15 @@ use std::ops::Range;
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{
-        Editor, RowRef, Scalar,
-        enrichment::{self, ContextStatus},
-    },
-    types::{Error, Key, KeyRef, Result, SchemaId, Timestamp},
+    row::{Editor, RowRef, Scalar, enrichment, enrichment::ContextStatus},
 };
-
-use crate::{
+use embergrid_definitions::{
     enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
+};
+use embergrid_types::{Error, Key, KeyRef, Result, SchemaId, Timestamp};
+
+use crate::{
     partition::{Amendment, MapView, Rebase, ReplayMode, created, with_features},
     store::{Parts, Record},
 };

@@ -5,21 +5,21 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp},
+use embergrid_base::row::RowRef;
+use embergrid_catalog::{JobPart, JobTally, RebuildScope};
+use embergrid_definitions::{
+    enrich::{Section, SectionEvent},
+    expr::{Source, StepBudget, TURN_STEPS},
+    rolling::{Event, Plan},
 };
+use embergrid_types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::streams::{StreamId, Streams};
 use crate::{
-    catalog::{JobPart, JobTally, RebuildScope},
-    enrich::{Section, SectionEvent},
-    expr::{Source, StepBudget, TURN_STEPS},
     job::{Pass, pace::yield_now},
     partition::{MapView, created, entity_of},
     query::ScanCursor,
-    rolling::{Event, Plan},
     store::Record,
 };
 

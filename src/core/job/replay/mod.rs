@@ -10,7 +10,7 @@ pub(crate) mod windows;
 
 use std::collections::HashSet;
 
-use embergrid_base::types::{PartitionId, Result};
+use embergrid_types::{PartitionId, Result};
 
 use self::windows::WindowReplay;
 use super::{

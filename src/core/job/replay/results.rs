@@ -2,19 +2,19 @@
 
 use std::mem;
 
-use embergrid_base::{
-    row::{Scalar, with_known},
-    types::{Error, KeyRef, Result, SchemaId, Timestamp},
+use embergrid_base::row::{Scalar, with_known};
+use embergrid_catalog::JobPart;
+use embergrid_definitions::{
+    enrich::Section,
+    expr::{Source, StepBudget},
 };
+use embergrid_types::{Error, KeyRef, Result, SchemaId, Timestamp};
 
 use super::{
     completion::{self, Gaps},
     windows::ReplayedRow,
 };
 use crate::{
-    catalog::JobPart,
-    enrich::Section,
-    expr::{Source, StepBudget},
     job::{WantedRow, pace::next_batch, pass::Target},
     partition::{MapView, ReplayMode},
     store::Record,

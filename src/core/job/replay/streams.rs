@@ -10,15 +10,13 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::Event;
+use embergrid_types::{Key, MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::events::StreamEvent;
-use crate::rolling::Event;
 
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;

@@ -13,8 +13,13 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 use embergrid_base::{
     mutant::Mutant,
     row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
-    types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion, SchemaId, Timestamp},
 };
+use embergrid_definitions::{
+    enrich::Section,
+    expr::{Source, StepBudget},
+    rolling::{Horizons, Plan, WindowState},
+};
+use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion, SchemaId, Timestamp};
 
 use super::{
     completion::Gaps,
@@ -22,11 +27,8 @@ use super::{
     streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams},
 };
 use crate::{
-    enrich::Section,
-    expr::{Source, StepBudget},
     job::{Pass, pace::TimeSlice},
     partition::{MapView, ReplayMode, created, entity_of},
-    rolling::{Horizons, Plan, WindowState},
     store::Record,
 };
 

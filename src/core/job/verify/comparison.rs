@@ -11,19 +11,14 @@ use std::{
 };
 
 use embergrid_api::report::verification::{Check, Difference};
-use embergrid_base::{
-    row::{
-        Kind, Scalar, format_entity,
-        rolling_file::{Aggregate, Feature},
-    },
-    types::{Key, KeyRef, MapId, Timestamp},
+use embergrid_base::row::{
+    Kind, Scalar, format_entity,
+    rolling_file::{Aggregate, Feature},
 };
+use embergrid_catalog::{FeatureFindings, Findings};
+use embergrid_types::{Key, KeyRef, MapId, Timestamp};
 
-use crate::{
-    catalog::{FeatureFindings, Findings},
-    job::replay::streams::StreamId,
-    partition::MapView,
-};
+use crate::{job::replay::streams::StreamId, partition::MapView};
 
 /// The relative error that the order of additions may cause.
 const ROUNDING: f64 = 1e-9;

@@ -14,11 +14,11 @@ pub(super) mod states;
 
 use std::ops::RangeInclusive;
 
-use embergrid_base::types::{Error, JobId, Result};
+use embergrid_catalog::{Findings, JobPart, JobTask};
+use embergrid_types::{Error, JobId, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Pass;
-use crate::catalog::{Findings, JobPart, JobTask};
 
 /// The hashes of the streams that a job compares.
 fn sampled_hashes(pass: &Pass) -> Result<RangeInclusive<u64>> {

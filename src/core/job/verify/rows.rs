@@ -1,16 +1,14 @@
 //! Compares the features that rows have stored with those of a replay.
 
-use embergrid_base::{
-    row::{CORRECTED, RowRef, Scalar},
-    types::{PartitionId, Result},
-};
+use embergrid_base::row::{CORRECTED, RowRef, Scalar};
+use embergrid_catalog::JobPart;
+use embergrid_types::{PartitionId, Result};
 
 use super::{
     comparison::{EventTimes, FeatureColumn, Outcomes, Pair, Place, feature_columns},
     report, sampled_hashes,
 };
 use crate::{
-    catalog::JobPart,
     job::{
         Pass,
         pace::TimeSlice,

@@ -7,14 +7,15 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use embergrid_base::types::{MapId, PartitionId, Result, Timestamp};
+use embergrid_catalog::{JobPart, RebuildScope};
+use embergrid_definitions::rolling::{Features, Horizons, Plan, WindowState};
+use embergrid_types::{MapId, PartitionId, Result, Timestamp};
 
 use super::{
     comparison::{EventTimes, FeatureColumn, Outcome, Outcomes, Pair, Place, feature_columns},
     report, sampled_hashes,
 };
 use crate::{
-    catalog::{JobPart, RebuildScope},
     job::{
         Pass,
         pace::{BATCH_BYTES, TimeSlice},
@@ -26,7 +27,6 @@ use crate::{
         replay::streams::{Order, Stream, StreamId, Streams},
     },
     partition::{JobWork, JournalPosition, JournalReading, Rebuild, WorkReply},
-    rolling::{Features, Horizons, Plan, WindowState},
     store::Record,
 };
 

@@ -3,16 +3,15 @@
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
-use embergrid_base::types::{
+use embergrid_definitions::{enrich::SectionEvent, rolling::RowId};
+use embergrid_types::{
     CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
     Turn,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    enrich::SectionEvent,
     partition::producers::positions::Monotonic,
-    rolling::RowId,
     store::{Parts, Record},
 };
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{MapId, PartitionId, Seq};
+use embergrid_definitions::rolling::RowId;
+use embergrid_types::{MapId, PartitionId, Seq};
 
 use super::{pending::PendingEvents, turns::Turns};
-use crate::partition::{Change, Effect, Exchange, OutboxEvent, RowId, write::WritePath};
+use crate::partition::{Change, Effect, Exchange, OutboxEvent, write::WritePath};
 
 /// The interval of sweeps, in microseconds.
 const SWEEP_US: u64 = 1_000_000;

@@ -5,10 +5,9 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{MapId, PartitionId, Seq, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::{Event, Events};
+use embergrid_types::{MapId, PartitionId, Seq, Timestamp};
 use smallvec::SmallVec;
 
 use super::{Exchanges, mark::Mark};
@@ -19,7 +18,6 @@ use crate::{
         producers::positions::{Monotonic, Positions},
         replica::window_states::Fold,
     },
-    rolling::{Event, Events},
     store::Record,
 };
 

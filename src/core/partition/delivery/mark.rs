@@ -1,6 +1,6 @@
 //! The mark that a target keeps for each map and source partition (protocol rules 65 and 92).
 
-use embergrid_base::types::{Position, Seq};
+use embergrid_types::{Position, Seq};
 
 use super::exchange::POSITION_BYTES;
 use crate::partition::{Delivery, producers::positions::Monotonic};

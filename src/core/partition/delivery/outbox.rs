@@ -10,16 +10,21 @@ use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
 use embergrid_base::{
     mutant::Mutant,
     topology::{partition_of, partition_of_packed},
-    types::{CatalogVersion, Epoch, Generation, MapId, PartitionId, Position, Result, RowVersion, Seq},
+};
+use embergrid_definitions::{
+    enrich::{Incident, SectionEvent},
+    rolling::RowId,
+};
+use embergrid_types::{
+    CatalogVersion, Epoch, Generation, MapId, PartitionId, Position, Result, RowVersion, Seq,
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Exchanges;
 use crate::{
-    enrich::{Incident, SectionEvent},
     partition::{
-        Change, Delivery, Effect, Entry, Exchange, OutboxEvent, RowId,
+        Change, Delivery, Effect, Entry, Exchange, OutboxEvent,
         int_map::IntMap,
         primary::{
             log_writer::{NewEntry, memory_limit_error},

@@ -1,7 +1,7 @@
 //! A cache of an entity's window state with its pending events, so that a burst costs one fold for each
 //! event.
 
-use crate::rolling::{Event, Layout, WindowState};
+use embergrid_definitions::rolling::{Event, Layout, WindowState};
 
 /// The folds that a partition spends on rebuilding overlays within [`PERIOD_US`]. More could outlast its
 /// lease.

@@ -4,20 +4,18 @@
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use bytes::Bytes;
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId, PartitionId, Seq, Timestamp},
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::{
+    enrich::Windows,
+    rolling::{Event, Plan, RowId, Untimely, WindowState},
 };
+use embergrid_types::{Key, MapId, PartitionId, Seq, Timestamp};
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::overlay::{FoldBudget, Overlay};
-use crate::{
-    enrich::Windows,
-    partition::{Announcement, Definitions, OutboxEvent, Read, RowId},
-    rolling::{Event, Plan, Untimely, WindowState},
-};
+use crate::partition::{Announcement, Definitions, OutboxEvent, Read};
 
 /// The bytes of pending events at which a partition stops answering the reads that would add one.
 const MAX_BYTES: usize = 8 << 20;

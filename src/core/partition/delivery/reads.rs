@@ -3,18 +3,20 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
-    types::{KeyRef, PartitionId, Turn},
 };
+use embergrid_definitions::{
+    enrich::{Enricher, Section, Windows},
+    expr::{Source, StepBudget},
+    rolling::WindowState,
+};
+use embergrid_types::{KeyRef, PartitionId, Turn};
 
 use super::{Exchanges, mark::Mark, pending::Values, turns::Arrival};
 use crate::{
-    enrich::{Enricher, Section, Windows},
-    expr::{Source, StepBudget},
     partition::{
         Effect, Exchange, Read, draft::text_bytes, producers::positions::Positions,
         replica::window_states::window_state_in, replication::Phase,
     },
-    rolling::WindowState,
     store::Record,
 };
 

@@ -4,11 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::{
-    mutant::Mutant,
-    topology::partition_of_hash,
-    types::{MapId, PartitionId, Turn, WindowKey, placement_hash},
-};
+use embergrid_base::{mutant::Mutant, topology::partition_of_hash};
+use embergrid_types::{MapId, PartitionId, Turn, WindowKey, placement_hash};
 
 use super::pending::Values;
 use crate::partition::{Effect, Exchange, OutboxEvent, Read, ReadId, replica::env::ReplicaEnv};

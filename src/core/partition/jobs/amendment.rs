@@ -5,16 +5,17 @@
 
 use std::fmt::Debug;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Result, Timestamp},
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::{
+    enrich::{Incident, SectionEvent},
+    rolling::RowId,
 };
+use embergrid_types::{Result, Timestamp};
 
 use super::results::{Stored, outdated};
 use crate::{
-    enrich::{Incident, SectionEvent},
     partition::{
-        Change, MapView, RowId, WorkReply,
+        Change, MapView, WorkReply,
         delivery::outbox::{check_targets, outbox_puts},
         write::{WritePath, key_locks::MapKeyHash},
     },

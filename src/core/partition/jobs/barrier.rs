@@ -1,7 +1,7 @@
 //! Barriers: a job waits for a condition at the primary, and for the commit of all entries up to then
 //! (protocol rule 90).
 
-use embergrid_base::types::{Error, JobId, MapId, Result, RowVersion};
+use embergrid_types::{Error, JobId, MapId, Result, RowVersion};
 use serde::{Deserialize, Serialize};
 
 use super::results::{Stored, outdated};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{JobId, Key, MapId, Timestamp};
+use embergrid_definitions::erasure::Eraser;
+use embergrid_types::{JobId, Key, MapId, Timestamp};
 
 use crate::{
-    erasure::Eraser,
     partition::{
         Amendment, Barrier, EraseStep, JournalPosition, MapView, Origin, Rebase, Rebuild, RebuiltState,
     },

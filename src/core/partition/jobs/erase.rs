@@ -1,12 +1,12 @@
 //! The primary's side of an erasure (protocol rule 95). The job names candidates, and the primary judges
 //! their latest state.
 
-use embergrid_base::types::{Key, MapId, Result};
+use embergrid_definitions::erasure::Eraser;
+use embergrid_types::{Key, MapId, Result};
 use smallvec::SmallVec;
 
 use super::{forget::admit_drop, results::Stored};
 use crate::{
-    erasure::Eraser,
     partition::{
         Change, MapView, WindowChange, WorkReply,
         primary::entities::committed,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Key, MapId, Result, Timestamp};
+use embergrid_types::{Key, MapId, Result, Timestamp};
 use smallvec::SmallVec;
 
 use super::results::Stored;

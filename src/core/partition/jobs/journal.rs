@@ -9,14 +9,10 @@ use std::{
     },
 };
 
-use embergrid_base::types::{Error, Key, MapId, Result};
+use embergrid_catalog::RebuildScope;
+use embergrid_definitions::rolling::{Event, Events, RowId};
+use embergrid_types::{Error, Key, MapId, Result};
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    catalog::RebuildScope,
-    partition::RowId,
-    rolling::{Event, Events},
-};
 
 /// The overhead of an entity in a journal.
 const ENTITY_BYTES: usize = 3 * size_of::<Vec<u8>>();

@@ -6,14 +6,12 @@
 
 use std::collections::HashMap;
 
-use embergrid_base::{
-    row::{CREATED, Editor, RowRef, Scalar},
-    types::{Error, MapId, Result, RowVersion, Seq, affinity_of},
-};
+use embergrid_base::row::{CREATED, Editor, RowRef, Scalar};
+use embergrid_catalog::RestoredMap;
+use embergrid_types::{Error, MapId, Result, RowVersion, Seq, affinity_of};
 
 use super::restore::is_high_water_mark;
 use crate::{
-    catalog::RestoredMap,
     partition::{
         MapView, View, created,
         replica::creation::{Creation, RESTORED},

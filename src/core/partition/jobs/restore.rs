@@ -2,10 +2,8 @@
 
 use std::ops::Range;
 
-use embergrid_base::{
-    topology::partition_of_packed,
-    types::{Error, MapId, PartitionId, Result},
-};
+use embergrid_base::topology::partition_of_packed;
+use embergrid_types::{Error, MapId, PartitionId, Result};
 
 use super::{
     renumber::stamp,

@@ -1,19 +1,17 @@
 //! Takes the batches of jobs.
 
-use embergrid_base::types::{Error, Result};
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{Error, Result};
 use smallvec::smallvec;
 
 use super::forget::forget;
-use crate::{
-    enrich::Incident,
-    partition::{
-        Changes, Effect, JobBatch, JobWork, MapView, WorkReply,
-        primary::{
-            log_writer::{NewEntry, memory_limit_error},
-            pending::PendingReply,
-        },
-        write::WritePath,
+use crate::partition::{
+    Changes, Effect, JobBatch, JobWork, MapView, WorkReply,
+    primary::{
+        log_writer::{NewEntry, memory_limit_error},
+        pending::PendingReply,
     },
+    write::WritePath,
 };
 
 /// The longest wait of the reply to a batch for the delivery of its events, in microseconds.

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{MapId, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::{Event, Layout, WindowState};
+use embergrid_types::{MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
 use super::{journal::journalled, results::Stored};
@@ -14,7 +13,6 @@ use crate::{
         Barrier, Change, Changes, Definition, JournalPosition, JournalReading, MapView, Rebuild,
         WindowChange, WorkReply, replica::window_states::Fold, write::WritePath,
     },
-    rolling::{Event, Layout, WindowState},
     store::Record,
 };
 

@@ -1,6 +1,6 @@
 //! Admission control: limits the operations between their arrival and their reply.
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 use crate::partition::{Limits, Op, Request};
 

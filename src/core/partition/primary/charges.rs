@@ -5,13 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::{
-    row::size,
-    types::{Error, ErrorDetail, MapId, Result, count},
-};
+use embergrid_base::row::{schema_file::WhenFull, size};
+use embergrid_catalog::Map;
+use embergrid_types::{Error, ErrorDetail, MapId, Result, count};
 
 use crate::{
-    catalog::{Map, WhenFull},
     partition::{
         Change, MemoryPool, View,
         replica::{env::ReplicaEnv, state::ReplicaState},

@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{CatalogVersion, MapId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::Layout;
+use embergrid_types::{CatalogVersion, MapId};
 
 use super::{Primary, log_writer::NewEntry};
-use crate::{
-    partition::{
-        Change, Cutover, Definition, Effect, View, producers::positions::Positions,
-        upkeep::expiry_queue::ExpiryQueue,
-    },
-    rolling::Layout,
+use crate::partition::{
+    Change, Cutover, Definition, Effect, View, producers::positions::Positions,
+    upkeep::expiry_queue::ExpiryQueue,
 };
 
 impl Primary<'_> {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 
 use super::{Primary, admission::Cost};
 use crate::partition::{Effect, Exchange, Input, Request};

@@ -3,10 +3,8 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, MapId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{

@@ -7,8 +7,8 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar},
-    types::{Key, KeyRef, MapId, Timestamp, affinity_of},
 };
+use embergrid_types::{Key, KeyRef, MapId, Timestamp, affinity_of};
 
 use super::{entities::AdmittedEvent, log_writer::LogWriter};
 use crate::{

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{
-        CatalogVersion, Epoch, Error, ErrorDetail, MapId, NodeId, PartitionId, Position, Seq, SessionId,
-        Timestamp,
-    },
+use embergrid_base::{mutant::Mutant, row::schema_file::WhenFull};
+use embergrid_catalog::Configuration;
+use embergrid_types::{
+    CatalogVersion, Epoch, Error, ErrorDetail, MapId, NodeId, PartitionId, Position, Seq, SessionId,
+    Timestamp,
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -18,7 +17,6 @@ use super::{
     pending::{OnCommit, PendingCommits, PendingReply},
 };
 use crate::{
-    catalog::{Configuration, WhenFull},
     partition::{
         Answered, Change, Changes, Definition, Definitions, Effect, Entry, Ttl, View, WindowChange,
         replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},

@@ -19,10 +19,8 @@ pub(super) mod pending;
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, JoinId, PartitionId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, JoinId, PartitionId, Timestamp};
 
 use self::{
     admission::Admission,

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{Error, MapId, Result, Seq};
+use embergrid_types::{Error, MapId, Result, Seq};
 use smallvec::SmallVec;
 
 use super::admission::Cost;

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Class, Error, ErrorDetail, RequestId, Seq, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{Class, Error, ErrorDetail, RequestId, Seq, Timestamp};
 use smallvec::SmallVec;
 
-use crate::enrich::Incident;
 use crate::partition::{
     Answer, Answered, Effect, KeyAdmission, MapView, Op, Origin, Request,
     delivery::turns::skip_turns,

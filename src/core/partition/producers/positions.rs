@@ -3,7 +3,7 @@
 //! Each is a row of a hidden table, under the id of its split, job or source partition. So it is replicated,
 //! logged, copied and checksummed with the rows.
 
-use embergrid_base::types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
+use embergrid_types::{JobId, Key, KeyRef, MapId, RowVersion, SplitId};
 
 use crate::{
     partition::{Change, View, primary::log_writer::LogWriter},

@@ -11,10 +11,9 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, Key, MapId, Offset, Result, SplitId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{Error, Key, MapId, Offset, Result, SplitId};
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -22,20 +21,22 @@ use super::{
     positions::Positions,
     sweep::{Sweep, SweepAction, keep_row},
 };
-use crate::partition::{
-    BatchReply, Changes, Effect, OnDelete, Op, Origin, RecordCounts, RecordOp, Request, SourceBatch,
-    SourceRecord, SourceRules, SplitRange, SplitView, View, WorkReply,
-    delivery::turns::skip_turns,
-    is_refusal,
-    primary::{
-        log_writer::{LogWriter, NewEntry},
-        pending::PendingReply,
+use crate::{
+    partition::{
+        BatchReply, Changes, Effect, OnDelete, Op, Origin, RecordCounts, RecordOp, Request, SourceBatch,
+        SourceRecord, SourceRules, SplitRange, SplitView, View, WorkReply,
+        delivery::turns::skip_turns,
+        is_refusal,
+        primary::{
+            log_writer::{LogWriter, NewEntry},
+            pending::PendingReply,
+        },
+        write::{
+            WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
+        },
     },
-    write::{
-        WritePath, append::Completion, key_locks::OpId, operation::Operation, policy::Issuer, wake::Wake,
-    },
+    store::Record,
 };
-use crate::{enrich::Incident, store::Record};
 
 /// The most batches that run or wait. Each reader has one at a time, unless its calls time out.
 const MAX_BATCHES: usize = 256;

@@ -6,15 +6,13 @@
 use std::{num::NonZeroI64, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::Patch,
-    types::{Class, ConnectorId, Error, Key, MapId, Offset, RowVersion, SplitId, Timestamp, Turn},
-};
+use embergrid_base::row::Patch;
+use embergrid_catalog::Source;
+use embergrid_types::{Class, ConnectorId, Error, Key, MapId, Offset, RowVersion, SplitId, Timestamp, Turn};
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, id_of, key_of};
 use crate::{
-    catalog::Source,
     partition::{Op, PutMode, SourceRules, View},
     store::Record,
 };
@@ -25,7 +23,7 @@ use crate::{
 /// one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SourceBatch {
-    /// The [resource version](crate::catalog::Connector::resource_version) of the source that has decoded the
+    /// The [resource version](embergrid_catalog::Connector::resource_version) of the source that has decoded the
     /// records.
     pub resource_version: u64,
     /// The ranges that it covers, of different splits. It has all records of these ranges that belong to the
@@ -73,7 +71,7 @@ pub struct SourceRecord {
     /// The record's turns in its round, which the reader fills in (rule 93).
     pub turns: Vec<Turn>,
     /// The admission time of its event, which the reader fills in too: see
-    /// [`Precedence`](embergrid_base::types::Precedence).
+    /// [`Precedence`](embergrid_types::Precedence).
     pub batch_time_us: Option<NonZeroI64>,
     /// Set if it is a dead letter that is sent again.
     pub guard: Option<Box<RetryGuard>>,
@@ -152,7 +150,7 @@ pub enum RecordOp {
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
     /// The origin has deleted the row. Only a state map removes it: see
-    /// [`DeleteEffect`](crate::catalog::DeleteEffect).
+    /// [`DeleteEffect`](embergrid_catalog::DeleteEffect).
     Remove,
     /// Saves the stored row from the sweep of this split: the origin still has it, but its values could not
     /// be read (rule 98).

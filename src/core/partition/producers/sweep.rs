@@ -3,10 +3,8 @@
 //! Each attempt of the sweep's record takes one bounded step, and its reply waits for the commit of that
 //! step. The scan is soft state: a new primary begins it again, and finds the rows that are left.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, MapId, Seq};
 
 use crate::{
     partition::{Change, primary::log_writer::LogWriter},

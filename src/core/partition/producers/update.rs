@@ -5,14 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Class, Error, JobId, Key, MapId, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::expr::StepBudget;
+use embergrid_types::{Class, Error, JobId, Key, MapId, Result};
 
 use super::{DELIVERY_WAIT_US, positions::Positions};
 use crate::{
-    expr::StepBudget,
     partition::{
         Change, Effect, JobPosition, Origin, Request, View, WorkReply,
         primary::{

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, JobId, Key, MapId, Result, Timestamp, codec};
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{Catalog, Job, JobTally, JobTask, Map, RowUpdate, UpdateMode};
+use embergrid_types::{Error, JobId, Key, MapId, Result, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 
 use super::positions::{Monotonic, key_of};
 use crate::{
-    catalog::{Catalog, Job, JobState, JobTally, JobTask, Map, RowUpdate, UpdateMode},
     filter::RowFilter,
     partition::Op,
     store::{Reader, Record},

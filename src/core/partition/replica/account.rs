@@ -2,7 +2,7 @@
 
 use std::iter::Sum;
 
-use embergrid_base::types::{NodeId, PartitionId, Position, Timestamp};
+use embergrid_types::{NodeId, PartitionId, Position, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::partition::{

@@ -1,7 +1,7 @@
 //! The creation of an event, which orders admissions and links a latest row to its event (protocol rules 101
 //! and 104).
 
-use embergrid_base::types::{RowVersion, Seq};
+use embergrid_types::{RowVersion, Seq};
 
 /// The version of restored latest rows: that of the first entry of a log. That is a cut-over, so no written
 /// row has it.

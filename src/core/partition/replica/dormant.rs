@@ -1,10 +1,8 @@
 //! The state of a partition outside of any configuration: read from disk, or left by a replica that was
 //! removed.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{CatalogVersion, Epoch, JoinId, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{CatalogVersion, Epoch, JoinId, Position, Seq};
 
 use super::{
     persistence::{Mode, Persistence},

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{
+use embergrid_types::{
     CatalogVersion, Error, Fingerprint, MapId, Position, RemovalCause, RequestId, RowVersion, SessionId,
     Timestamp,
 };

@@ -5,17 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{JoinId, NodeId, Now, PartitionId},
-};
+use embergrid_base::{mutant::Mutant, row::schema_file::WhenFull};
+use embergrid_catalog::{Configuration, Replica};
+use embergrid_types::{JoinId, NodeId, Now, PartitionId};
 
-use crate::{
-    catalog::{Configuration, Replica, WhenFull},
-    partition::{
-        Effect, KeyLimit, Limits, LookupMemory, Proposal, View,
-        replication::{Body, Frame, Timing},
-    },
+use crate::partition::{
+    Effect, KeyLimit, Limits, LookupMemory, Proposal, View,
+    replication::{Body, Frame, Timing},
 };
 
 /// The environment in which a replica handles an input.

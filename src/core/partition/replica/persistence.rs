@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq};
+use embergrid_types::{CatalogVersion, JoinId, Position, Seq};
 use smallvec::SmallVec;
 
 use super::packed::PackedEntry;

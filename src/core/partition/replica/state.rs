@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
+use embergrid_catalog::Purge;
+use embergrid_types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 use super::{
     env::ReplicaEnv,
@@ -13,7 +14,6 @@ use super::{
     window_states::{Fold, WindowStates},
 };
 use crate::{
-    catalog::Purge,
     partition::{Answered, Change, Cutover, Definitions, Effect, Entry, Limits, Log, Snapshot},
     store::Writer,
 };

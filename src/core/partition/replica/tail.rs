@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{Position, Seq};
+use embergrid_types::{Position, Seq};
 
 use super::packed::PackedEntry;
 use crate::{partition::Entry, store::prefetch_range};

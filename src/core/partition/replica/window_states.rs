@@ -5,16 +5,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::{
-    mutant::Mutant,
-    row::RowRef,
-    types::{Key, KeyRef, MapId, Result, RowVersion, Timestamp},
-};
+use embergrid_base::{mutant::Mutant, row::RowRef};
+use embergrid_definitions::rolling::{Event, Events, Layout, Plan, Tag, WindowState};
+use embergrid_types::{Key, KeyRef, MapId, Result, RowVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     partition::Entry,
-    rolling::{Event, Events, Layout, Plan, Tag, WindowState},
     store::{Parts, Record, Writer},
 };
 

@@ -6,7 +6,7 @@
 //! answered, the replicas that differ are expelled and filled again, if most agree with the primary.
 //! Otherwise nobody can say which rows are right: an alarm is raised, and nothing is changed.
 
-use embergrid_base::types::{JoinId, Position};
+use embergrid_types::{JoinId, Position};
 use smallvec::SmallVec;
 
 use super::{Body, Peers, Phase, Proposal, lease::next_multiple_us};

@@ -2,17 +2,13 @@
 //!
 //! Each call changes the replica as the corresponding frame would. So frames can take over at any moment.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Generation, JoinId, NodeId, Now, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Configuration;
+use embergrid_types::{Epoch, Generation, JoinId, NodeId, Now, Position, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::Role;
-use crate::{
-    catalog::Configuration,
-    partition::{Core, Effect, Entry, PackedEntry, replica::tail::Tail},
-};
+use crate::partition::{Core, Effect, Entry, PackedEntry, replica::tail::Tail};
 
 /// The start of a partition's entries on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

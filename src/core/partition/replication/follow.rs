@@ -3,10 +3,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Position, Seq};
 
 use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{

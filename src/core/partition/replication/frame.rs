@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::{Part, Standing};
 use crate::partition::Entry;
-use embergrid_base::types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, Seq};
 
 /// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -11,7 +11,8 @@
 //! No lease of an earlier primary is left either: to serve, this one had waited for its end, or had taken
 //! over by a hand-over itself.
 
-use embergrid_base::{mutant::Mutant, types::JoinId};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::JoinId;
 
 use super::{Phase, Proposal};
 use crate::partition::{Effect, primary::Primary};

@@ -1,7 +1,8 @@
 //! Leader leases (protocol rules 13 to 15): a primary serves only while every replica that could replace it
 //! has promised not to be promoted.
 
-use embergrid_base::{mutant::Mutant, types::Timestamp};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::Timestamp;
 
 use super::{Peers, Phase, handover::HandOver};
 use crate::{partition::replica::env::ReplicaEnv, store::Writer};

@@ -9,16 +9,12 @@
 //! waits out its own grant, which ends later than any grant of this primary to its predecessor that may still
 //! run.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{JoinId, NodeId, Position},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{Offer, Step};
+use embergrid_types::{JoinId, NodeId, Position};
 
 use super::{PeerState, Phase, peers::Peer};
-use crate::{
-    catalog::{Offer, Step},
-    partition::{Effect, primary::log_writer::LogWriter, replica::env::ReplicaEnv},
-};
+use crate::partition::{Effect, primary::log_writer::LogWriter, replica::env::ReplicaEnv};
 
 /// Entries that a learner may lack when it begins to join: commits wait until it has them.
 const MAX_JOINING_LAG: u64 = 1_024;

@@ -41,24 +41,21 @@ mod takeover;
 mod timing;
 mod verification;
 
-pub use fill::{FillKind, Part, Snapshot};
-pub use frame::{Body, Frame, Verdict};
-pub use membership::Proposal;
-pub use role::RoleKind;
-pub use timing::Timing;
-pub use verification::Standing;
-
-pub(crate) use attached::Attachment;
-
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
+pub(crate) use attached::Attachment;
 pub(super) use fill::Receiver;
+use fill::Sender;
+pub use fill::{FillKind, Part, Snapshot};
 pub(super) use follow::{Follower, Learner};
+pub use frame::{Body, Frame, Verdict};
 pub(super) use lease::Lease;
 pub(super) use membership::Membership;
+pub use membership::Proposal;
 pub(super) use peers::{PeerState, Peers};
+pub use role::RoleKind;
 pub(super) use role::{Role, not_primary};
 pub(super) use send::Replication;
 pub(super) use takeover::Phase;
+pub use timing::Timing;
+pub use verification::Standing;
 pub(super) use verification::Survey;
-
-use fill::Sender;

@@ -1,17 +1,13 @@
 //! The other replicas of a partition, as its primary tracks them: acknowledged entries, granted leases,
 //! failures.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, JoinId, NodeId, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{AdaptiveTimeout, Replica};
+use embergrid_types::{Epoch, JoinId, NodeId, Seq};
 use smallvec::SmallVec;
 
 use super::{Sender, Timing};
-use crate::{
-    catalog::{AdaptiveTimeout, Replica},
-    partition::replica::env::ReplicaEnv,
-};
+use crate::partition::replica::env::ReplicaEnv;
 
 /// The retransmission timeout grows linearly, up to this many times the first one.
 const MAX_BACKOFF: u32 = 8;

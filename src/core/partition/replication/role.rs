@@ -2,16 +2,12 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Class, Error, JoinId, PartitionId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::{Configuration, Replica};
+use embergrid_types::{Class, Error, JoinId, PartitionId};
 
 use super::{Follower, Learner};
-use crate::{
-    catalog::{Configuration, Replica},
-    partition::{Core, Effect, primary::PrimaryState},
-};
+use crate::partition::{Core, Effect, primary::PrimaryState};
 
 /// The role of a replica, with the state that only this role has.
 pub(crate) enum Role {

@@ -3,10 +3,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, JoinId, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, JoinId, Position, Seq};
 
 use super::{Body, PeerState, Proposal, Verdict, membership::give_up};
 use crate::partition::{Effect, Entry, primary::log_writer::LogWriter, replica::state::ReplicaState};

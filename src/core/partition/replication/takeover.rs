@@ -1,18 +1,14 @@
 //! Take-over: a promoted replica commits the entries that it has inherited, then serves (protocol rule 5).
 //! And its end: the primary steps down.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, NodeId, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Configuration;
+use embergrid_types::{Error, NodeId, Seq};
 
 use super::handover::HandOver;
-use crate::{
-    catalog::Configuration,
-    partition::{
-        Effect, Input, JobBatch, Request,
-        primary::{Primary, PrimaryState},
-    },
+use crate::partition::{
+    Effect, Input, JobBatch, Request,
+    primary::{Primary, PrimaryState},
 };
 
 const UNKNOWN: &str =

@@ -1,7 +1,8 @@
 //! Timeouts and intervals of replication.
 
-use super::lease::next_multiple_us;
 use embergrid_base::mutant::Mutant;
+
+use super::lease::next_multiple_us;
 
 /// Timeouts and intervals in microseconds. All replicas of a cluster use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,19 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{JoinId, NodeId, Position},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Replica;
+use embergrid_types::{JoinId, NodeId, Position};
 use serde::{Deserialize, Serialize};
 
 use super::{Body, Proposal};
-use crate::{
-    catalog::Replica,
-    partition::{
-        Effect,
-        replica::{env::ReplicaEnv, state::ReplicaState},
-    },
+use crate::partition::{
+    Effect,
+    replica::{env::ReplicaEnv, state::ReplicaState},
 };
 
 /// The result of comparing a copy with the log of an unverified primary.

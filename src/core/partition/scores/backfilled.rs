@@ -1,14 +1,12 @@
 //! The effect of a backfill on the scores and decisions of a row (protocol rules 57 and 78).
 
-use embergrid_base::{
-    row::{Editor, RowRef, Scalar},
-    types::{BindingId, Key, Result},
-};
+use embergrid_base::row::{Editor, RowRef, Scalar};
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{BindingId, Key, Result};
 use smallvec::SmallVec;
 
 use super::overwrite::was_read;
 use crate::{
-    enrich::Incident,
     partition::MapView,
     store::{Parts, Record},
 };

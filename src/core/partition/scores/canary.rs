@@ -3,16 +3,13 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    mutant::Mutant,
-    row::RowRef,
-    types::{JoinId, Key, Result},
-};
+use embergrid_base::{mutant::Mutant, row::RowRef};
+use embergrid_catalog::{Catalog, Map};
+use embergrid_types::{JoinId, Key, Result};
 
 use super::{kept::KeptScores, requests::ScoreSet};
 use crate::{
     binding::{Compiled, Scores, TrafficSplit},
-    catalog::{Catalog, Map},
     partition::{MapView, Ticket},
     store::{Lineage, Record},
 };
@@ -24,7 +21,7 @@ pub struct CandidateView {
     pub name: Arc<str>,
     /// The candidate's revision.
     pub revision: u32,
-    /// Its present [step](crate::catalog::Candidate::step).
+    /// Its present [step](embergrid_catalog::Candidate::step).
     pub step: u32,
     /// The map as it would be after the promotion.
     pub view: Arc<MapView>,

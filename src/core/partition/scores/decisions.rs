@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{RowRef, Scalar},
-    types::{KeyRef, Result, Timestamp},
-};
+use embergrid_base::row::{RowRef, Scalar};
+use embergrid_types::{KeyRef, Result, Timestamp};
 use smallvec::SmallVec;
 
 use super::kept::is_settled;

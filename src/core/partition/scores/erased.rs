@@ -1,14 +1,12 @@
 //! The effect of an erasure on a row that has copied an erased value (protocol rule 95).
 
 use embergrid_api::report::reasons::StoredReasons;
-use embergrid_base::{
-    row::{CONTEXT, Editor, RowRef, Scalar, Schema},
-    types::{Key, Result, RowVersion},
-};
+use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};
+use embergrid_definitions::erasure::Eraser;
+use embergrid_types::{Key, Result, RowVersion};
 
 use super::{backfilled::with_features, overwrite::was_read};
 use crate::{
-    erasure::Eraser,
     filter::read_scanned,
     partition::{MapView, ReplayMode},
     store::{Parts, Record},

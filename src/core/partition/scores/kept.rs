@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use embergrid_api::report::reasons::StoredReasons;
+use embergrid_api::{report::reasons::StoredReasons, resource::binding::Mode};
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar},
-    types::{BindingId, Result},
 };
+use embergrid_types::{BindingId, Result};
 use smallvec::SmallVec;
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     requests::ScoreSet,
 };
 use crate::{
-    binding::{Compiled, Decider, Mode},
+    binding::{Compiled, Decider},
     partition::{MapView, draft::Draft},
     store::{Lineage, Record},
 };

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{Editor, Kind, Scalar},
-    types::{Error, Result},
-};
+use embergrid_base::row::{Editor, Kind, Scalar};
+use embergrid_types::{Error, Result};
 use smallvec::SmallVec;
 
 use super::overwrite::{score_of, score_reads};

@@ -3,15 +3,15 @@
 
 use std::{cell::OnceCell, ops::RangeInclusive};
 
-use embergrid_base::{
-    row::RowRef,
-    types::{Key, KeyRef},
+use embergrid_base::row::RowRef;
+use embergrid_definitions::{
+    enrich::Section,
+    expr::{Source, StepBudget},
 };
+use embergrid_types::{Key, KeyRef};
 
 use crate::{
     binding::{Compiled, Decider},
-    enrich::Section,
-    expr::{Source, StepBudget},
     partition::MapView,
     store::{Lineage, Record},
 };

@@ -2,13 +2,11 @@
 //! (protocol rule 79).
 
 use embergrid_api::report::reasons::StoredReasons;
-use embergrid_base::{
-    row::{RowRef, Scalar, with_scores},
-    types::{BindingId, KeyRef},
-};
+use embergrid_base::row::{RowRef, Scalar, with_scores};
+use embergrid_definitions::expr::{Source, StepBudget};
+use embergrid_types::{BindingId, KeyRef};
 
 use crate::{
-    expr::{Source, StepBudget},
     partition::MapView,
     store::{Lineage, Parts, Record},
 };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar},
-    types::{BindingId, Epoch, Error, MapId},
 };
+use embergrid_types::{BindingId, Epoch, Error, MapId};
 use smallvec::SmallVec;
 
 use crate::{

@@ -3,26 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, schema_file::MapFile};
+use embergrid_catalog::{
+    Catalog, Command, Configuration, ElementKind, Founding, InputSignature, ModelKind, ModelVersion, Node,
+    NullPolicy, OutputRole, OutputSignature, Replica,
+};
+use embergrid_types::{
+    Digest, Epoch, Error, Generation, JobId, JoinId, Key, KeyKind, KeyRef, MapId, NodeId, Now, PartitionId,
+    Position, RequestId, RowVersion, SchemaId, SessionId, Timestamp,
+};
 
 use crate::{
     binding::{Score, ScoreValue},
-    catalog::{
-        BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile,
-        ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
-    },
     job::score::Scoring,
     partition::{
         Body, Change, Core, Decided, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits,
         MapView, Op, Origin, Outcome, Part, PutMode, Request, Setup, Ticket, Timing, Ttl, View, WorkReply,
     },
     store::Record,
-};
-use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Scalar, Schema},
-    types::{
-        Digest, Epoch, Error, Generation, JobId, JoinId, Key, KeyKind, KeyRef, MapId, NodeId, Now,
-        PartitionId, Position, RequestId, RowVersion, SchemaId, SessionId, Timestamp,
-    },
 };
 
 pub(crate) const PLAIN: MapId = MapId(1);

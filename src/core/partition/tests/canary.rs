@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_api::resource::rollout::RolloutAction;
+use embergrid_types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp};
+
 use super::bench::*;
 use crate::partition::{Input, Op, PutMode};
-use embergrid_api::resource::rollout::RolloutAction;
-use embergrid_base::types::{Error, JoinId, Key, KeyRef, SchemaId, Timestamp};
 
 impl Bench {
     /// Revision 1 runs version 1. The candidate, revision 2, runs it on another feature, and so has an id of

@@ -1,11 +1,11 @@
 //! Rule 9: one cut-over, in the partition's own order, never back.
 
+use embergrid_base::row::schema_file::MapFile;
+use embergrid_catalog::Command;
+use embergrid_types::MapId;
+
 use super::bench::*;
-use crate::{
-    catalog::{Command, MapFile},
-    store::NotServing,
-};
-use embergrid_base::types::MapId;
+use crate::store::NotServing;
 
 const NOTHING: [&str; 0] = [];
 

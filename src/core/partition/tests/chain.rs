@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
+use embergrid_api::resource::{Source, rollout::RolloutAction};
+use embergrid_base::row::{Builder, Kind, RowRef, Scalar, Writer, with_scores};
+use embergrid_catalog::{ChangeSet, Command};
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Epoch, Error, JobId, Timestamp};
+
 use super::bench::{Bench, job_batch, op};
 use crate::{
     binding::{OutputPlan, Score, ScoreValue},
-    catalog::{ChangeSet, Command},
-    expr::{Scope, Update},
     job::score::Scoring,
     partition::{Input, MapView, Op, PutMode, ReplayMode, Ticket, with_features},
     store::Record,
-};
-use embergrid_api::resource::{Source, rollout::RolloutAction};
-use embergrid_base::{
-    row::{Builder, Kind, RowRef, Scalar, Writer, with_scores},
-    types::{Epoch, Error, JobId, Timestamp},
 };
 
 const MAP: &str = "[map.tickets]

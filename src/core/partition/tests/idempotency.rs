@@ -2,12 +2,11 @@
 
 use std::{num::NonZeroU64, sync::Arc};
 
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_types::{Fingerprint, NodeId, Precedence, RequestId, Seq, SessionId};
+
 use super::bench::*;
-use crate::{
-    catalog::WhenFull,
-    partition::{Body, Input, Limits, Request},
-};
-use embergrid_base::types::{Fingerprint, NodeId, Precedence, RequestId, Seq, SessionId};
+use crate::partition::{Body, Input, Limits, Request};
 
 const NOTHING: [&str; 0] = [];
 const WINDOW_US: u64 = 300_000_000;

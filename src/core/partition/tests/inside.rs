@@ -1,6 +1,6 @@
 //! Lets the tests of other modules inspect or corrupt the state of a replica.
 
-use embergrid_base::types::{Key, MapId, RequestId, SessionId};
+use embergrid_types::{Key, MapId, RequestId, SessionId};
 
 use crate::partition::{Core, Limits, primary::admission::Admission, replica::sessions::RequestStatus};
 

@@ -1,8 +1,9 @@
 //! Rules 10 and 25: a job scores what is stored, and overwrites nothing that is newer.
 
+use embergrid_types::Seq;
+
 use super::bench::*;
 use crate::partition::{Body, Input, JobBatch, Limits, Op, Ttl};
-use embergrid_base::types::Seq;
 
 const NOTHING: [&str; 0] = [];
 
@@ -65,7 +66,7 @@ fn a_row_under_a_write_is_left_to_it() {
     let first = batch(&bench);
     assert_eq!(bench.request(card(1, "a", f64::NAN)), ["score 1 risk@1 a"]);
     assert_eq!(job(&mut bench, first), ["reply 100 locked"]);
-    bench.failed(1, embergrid_base::types::Error::invalid("the feature `amount` is NaN"));
+    bench.failed(1, embergrid_types::Error::invalid("the feature `amount` is NaN"));
     let second = batch(&bench);
     assert_eq!(job(&mut bench, second)[0], "reply 100 applied", "the write came to nothing");
 }

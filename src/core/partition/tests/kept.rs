@@ -1,13 +1,14 @@
 //! Rule 57: a write keeps the scores whose inputs it leaves alone. Rule 23: a null score has a cause.
 
+use embergrid_catalog::Command;
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::Error;
+
 use super::bench::*;
 use crate::{
-    catalog::Command,
-    expr::{Scope, Update},
     job::score::Scoring,
     partition::{Cause, Input, JobWork, Op, PutMode, Request},
 };
-use embergrid_base::types::Error;
 
 const NOTHING: [&str; 0] = [];
 
@@ -155,11 +156,8 @@ fn a_put_tries_again_what_a_job_has_refused() {
     let mut batch = bench.scored_by_job(7, "risk", &[]);
     let map = &bench.core.view().maps[&SCORED];
     let row = bench.read(SCORED, "a").unwrap();
-    let scoring = Scoring {
-        job: embergrid_base::types::JobId(7),
-        binding: map.bindings[0].clone(),
-        includes_decided: false,
-    };
+    let scoring =
+        Scoring { job: embergrid_types::JobId(7), binding: map.bindings[0].clone(), includes_decided: false };
     let refused = scoring.refused(map, &row, "an unknown category").unwrap();
     batch.work = JobWork::Amend(std::sync::Arc::new(scoring), [refused].into());
     bench.input(Input::Job(batch));

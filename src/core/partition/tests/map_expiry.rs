@@ -1,11 +1,11 @@
 //! Rule 24: the `ttl` and `max_idle` of a map.
 
+use embergrid_base::row::{Expiry, schema_file::MapFile};
+use embergrid_catalog::Command;
+use embergrid_types::MapId;
+
 use super::bench::*;
-use crate::{
-    catalog::{Command, MapFile},
-    partition::{PutMode, Request},
-};
-use embergrid_base::{row::Expiry, types::MapId};
+use crate::partition::{PutMode, Request};
 
 pub(crate) const EXPIRING: MapId = MapId(3);
 

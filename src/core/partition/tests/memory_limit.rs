@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::schema_file::{MapFile, WhenFull};
+use embergrid_catalog::Command;
+use embergrid_types::{MapId, NodeId, Now, Seq};
+
 use super::bench::*;
-use crate::{
-    catalog::{Command, MapFile, WhenFull},
-    partition::{Body, Eviction, Input, Limits, Op, Request, Ttl},
-};
-use embergrid_base::types::{MapId, NodeId, Now, Seq};
+use crate::partition::{Body, Eviction, Input, Limits, Op, Request, Ttl};
 
 const NOTHING: [&str; 0] = [];
 

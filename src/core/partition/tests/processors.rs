@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Blob, Command, Invocation, JobChange, JobTask, NewJob, RowUpdate};
+use embergrid_types::{Digest, Epoch, Error, JobId, MapId, SchemaId, Timestamp};
+
 use super::bench::*;
-use crate::{
-    catalog::{Blob, Command, Invocation, JobChange, JobTask, NewJob, RowUpdate},
-    partition::{Input, JobBatch, JobWork, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket},
-};
-use embergrid_base::types::{Digest, Epoch, Error, JobId, MapId, SchemaId, Timestamp};
+use crate::partition::{Input, JobBatch, JobWork, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket};
 
 const JOB: JobId = JobId(1);
 const AT: Timestamp = Timestamp(0);
@@ -39,7 +38,7 @@ impl Bench {
         let update = RowUpdate::Invoke(invocation());
         bench.change(Command::StartJob(NewJob {
             rows: 2,
-            ..NewJob::new("plain", JobTask::Update { update, mode: crate::catalog::UpdateMode::Plain }, AT)
+            ..NewJob::new("plain", JobTask::Update { update, mode: embergrid_catalog::UpdateMode::Plain }, AT)
         }));
         bench
     }

@@ -1,9 +1,10 @@
 //! Rule 96: a purge redacts kept answers, and drops the retained log.
 
-use embergrid_base::types::MapId;
+use embergrid_catalog::Command;
+use embergrid_types::MapId;
 
 use super::{bench::*, idempotency::keyed};
-use crate::{catalog::Command, partition::Limits};
+use crate::partition::Limits;
 
 const APPLIED: &str = "the request was applied before, and an erasure has purged its answer";
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use embergrid_base::row::RowRef;
+use embergrid_types::{Class, Error, RequestId, RowVersion, SchemaId, SessionId};
 use proptest::prelude::*;
 
 use super::bench::*;
@@ -10,10 +12,6 @@ use crate::{
     binding::{Score, ScoreValue},
     partition::{Change, Effect, Input, Op, Outcome, PutMode, Request, Ticket, Ttl},
     store::Record,
-};
-use embergrid_base::{
-    row::RowRef,
-    types::{Class, Error, RequestId, RowVersion, SchemaId, SessionId},
 };
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -207,7 +205,7 @@ impl Reference {
     fn apply(&mut self, change: &Change, number: Option<usize>) {
         let Some((map, old, new)) = change.row() else { return };
         assert_eq!(map, SCORED);
-        let key = embergrid_base::types::Key::from_packed(new.or(old).unwrap().key()).unwrap().to_string();
+        let key = embergrid_types::Key::from_packed(new.or(old).unwrap().key()).unwrap().to_string();
         assert_eq!(old.map(Row::of), self.rows.get(&key).copied(), "the row before");
         let new = new.map(Row::of);
         match (change, number.map(|number| &self.requests[number].0.op)) {
@@ -363,7 +361,7 @@ impl Pair {
     }
 
     fn score(&mut self, nonce: u64, amount: f64, result: Scored) {
-        let ticket = Ticket { epoch: embergrid_base::types::Epoch(1), nonce };
+        let ticket = Ticket { epoch: embergrid_types::Epoch(1), nonce };
         let scores =
             || Ok([Score { column: 1, value: ScoreValue::F32(right(amount)) }].into_iter().collect());
         let times = if matches!(result, Scored::Twice) { 2 } else { 1 };

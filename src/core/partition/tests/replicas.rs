@@ -1,9 +1,10 @@
 //! Rules 7 and 8 with more than one replica in sync: what is prepared is visible only to the resolution of
 //! operations.
 
+use embergrid_types::{Epoch, Generation, JoinId, PartitionId, Seq};
+
 use super::bench::*;
 use crate::partition::{Body, Frame, Limits, PutMode};
-use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId, Seq};
 
 const NOTHING: [&str; 0] = [];
 

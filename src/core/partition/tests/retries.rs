@@ -1,8 +1,9 @@
 //! Rule 11: an effect at most once.
 
+use embergrid_types::{Error, RequestId, SessionId};
+
 use super::bench::*;
 use crate::partition::{Input, Limits, PutMode, Request};
-use embergrid_base::types::{Error, RequestId, SessionId};
 
 #[test]
 fn a_retry_gets_the_first_answer_and_has_no_effect() {

@@ -1,11 +1,10 @@
 //! Rules 7, 10 and 23 with scores: slots, deadlines, marks.
 
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Epoch, Error, SchemaId};
+
 use super::bench::*;
-use crate::{
-    expr::{Scope, Update},
-    partition::{Op, Request, Ticket},
-};
-use embergrid_base::types::{Epoch, Error, SchemaId};
+use crate::partition::{Op, Request, Ticket};
 
 const NOTHING: [&str; 0] = [];
 

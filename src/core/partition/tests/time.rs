@@ -1,10 +1,9 @@
 //! Rule 24: only an entry hides a row.
 
+use embergrid_catalog::Command;
+
 use super::bench::*;
-use crate::{
-    catalog::Command,
-    partition::{Op, Ttl},
-};
+use crate::partition::{Op, Ttl};
 
 const NOTHING: [&str; 0] = [];
 
@@ -75,7 +74,7 @@ fn a_busy_key_expires_after_its_write() {
     bench.scored(1, 0.1);
     bench.request(card(2, "a", 2.0));
     assert_eq!(bench.tick(20_000), NOTHING);
-    bench.failed(2, embergrid_base::types::Error::invalid("no"));
+    bench.failed(2, embergrid_types::Error::invalid("no"));
     assert_eq!(bench.tick(69_000), NOTHING);
     assert_eq!(bench.tick(70_000), ["publish 4 [expire a=1/0.1/-@3 by 1:1 until +10 -> none]"]);
 }

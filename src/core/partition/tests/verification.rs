@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{
+use embergrid_catalog::{Configuration, FormerHolder, Replica};
+use embergrid_types::{
     CatalogVersion, Epoch, Generation, JoinId, NodeId, Now, PartitionId, Position, Seq, Timestamp,
 };
 
 use crate::{
-    catalog::{Configuration, FormerHolder, Replica},
     partition::{
         Body, Core, Dormant, Effect, Entry, Frame, Input, Limits, Proposal, Setup, Standing, Timing,
         replica::state::ReplicaState,

@@ -1,8 +1,9 @@
 //! Rule 7 without scores: conditions, versions, order.
 
+use embergrid_types::{Key, KeyRef, RowVersion};
+
 use super::bench::*;
 use crate::partition::{Input, Limits, Op, PutMode, Request};
-use embergrid_base::types::{Key, KeyRef, RowVersion};
 
 #[test]
 fn a_put_commits_applies_replies_and_publishes_in_one_call() {
@@ -64,7 +65,7 @@ fn removes_are_conditional_too() {
 #[test]
 fn without_a_lease_or_a_map_nothing_is_served() {
     let mut bench = Bench::new();
-    let unknown = Request { map: embergrid_base::types::MapId(9), ..put(1, "a", "x") };
+    let unknown = Request { map: embergrid_types::MapId(9), ..put(1, "a", "x") };
     assert_eq!(bench.request(unknown), ["reply 1 not_found: partition 0 has no map 9 at catalog version 4"]);
     bench.input(Input::Lease { until_us: 0 });
     assert_eq!(bench.request(put(2, "a", "x")), ["reply 2 not_primary: partition 0 has no lease"]);
@@ -77,7 +78,7 @@ fn without_a_lease_or_a_map_nothing_is_served() {
 fn a_row_of_an_unknown_schema_waits_for_its_partition() {
     let mut bench = Bench::new();
     let op = Op::Put {
-        value: card_row(embergrid_base::types::SchemaId(77), 1.0),
+        value: card_row(embergrid_types::SchemaId(77), 1.0),
         mode: PutMode::Always,
         want_old: false,
         ttl: None,

@@ -3,7 +3,7 @@
 //!
 //! The [worker](crate::worker) chooses how much is evicted, and in which partitions.
 
-use embergrid_base::types::{MapId, Seq};
+use embergrid_types::{MapId, Seq};
 
 use crate::{
     partition::{

@@ -1,9 +1,7 @@
 //! Row expiry: a row disappears through an entry of the log, never by a reader's clock (rules 24 and 108).
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{MapId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{MapId, Timestamp};
 
 use super::{expiry_queue::Due, queues::ScanBudget};
 use crate::{

@@ -8,10 +8,9 @@
 //! When features of the map's own entity are added, the mark of the event time is copied. Their window states
 //! lack the events up to that time, and have all that expire afterwards.
 
-use embergrid_base::{
-    row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS},
-    types::{Error, MapId, Result, Timestamp},
-};
+use embergrid_base::row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS};
+use embergrid_definitions::rolling::{Features, Horizons, Plan};
+use embergrid_types::{Error, MapId, Result, Timestamp};
 
 use crate::{
     partition::{
@@ -20,7 +19,6 @@ use crate::{
         producers::positions::Positions,
         write::WritePath,
     },
-    rolling::{Features, Horizons, Plan},
     store::Record,
 };
 

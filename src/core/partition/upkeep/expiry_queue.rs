@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap},
 };
 
-use embergrid_base::types::{MapId, Timestamp};
+use embergrid_types::{MapId, Timestamp};
 
 use crate::store::{KeyHash, SHARDS, Writer};
 
@@ -175,7 +175,7 @@ impl ExpiryQueue {
 mod tests {
     use std::collections::BTreeSet;
 
-    use embergrid_base::types::{Epoch, JoinId, Key};
+    use embergrid_types::{Epoch, JoinId, Key};
     use proptest::{collection::vec, prelude::*};
 
     use super::*;

@@ -1,9 +1,7 @@
 //! Requests the reasons that stored rows are owed, and adds them in entries of their own (protocol rule 79).
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{MapId, Result},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{MapId, Result};
 
 use super::reasons_queue::Owed;
 use crate::{

@@ -1,6 +1,6 @@
 //! Expiry of idempotency keys (protocol rule 85).
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 use crate::partition::{
     Change, Effect, Limits,

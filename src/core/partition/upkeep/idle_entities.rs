@@ -3,10 +3,9 @@
 //! The window states are swept shard by shard. An expiry queue, as rows have, would take a third of their
 //! memory again.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{MapId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_definitions::rolling::WindowState;
+use embergrid_types::{MapId, Timestamp};
 use smallvec::SmallVec;
 
 use crate::{
@@ -16,10 +15,8 @@ use crate::{
             entities::committed,
             log_writer::{LogWriter, NewEntry},
         },
-        replica::env::ReplicaEnv,
-        replica::window_states::Fold,
+        replica::{env::ReplicaEnv, window_states::Fold},
     },
-    rolling::WindowState,
     store::Record,
 };
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::MapId;
+use embergrid_types::MapId;
 
 use crate::{
     partition::{Effect, View, replica::env::ReplicaEnv, write::WritePath},

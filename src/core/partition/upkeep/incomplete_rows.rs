@@ -3,10 +3,8 @@
 //! The store counts such rows, so only the maps that have any are scanned. The primary serves meanwhile, and
 //! scans about one shard in a tick. Rows that are written in the meantime enter the queues as usual.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, MapId};
 
 use super::queues::ScanBudget;
 use crate::{

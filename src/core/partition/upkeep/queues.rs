@@ -4,10 +4,8 @@
 //! The queues follow from the rows themselves, so they are not replicated: a new primary refills them while
 //! it serves (rules 23 and 24).
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, Timestamp};
 
 use super::{
     expiry_queue::{Due, ExpiryQueue},

@@ -8,10 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{BindingId, Key, MapId, RowVersion},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{BindingId, Key, MapId, RowVersion};
 
 use crate::store::Record;
 

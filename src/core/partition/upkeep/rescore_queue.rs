@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::types::{Key, MapId, RowVersion};
+use embergrid_types::{Key, MapId, RowVersion};
 
 use crate::partition::scores::requests::ScoreSet;
 

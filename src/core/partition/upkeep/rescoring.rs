@@ -3,15 +3,14 @@
 use std::mem;
 
 use bytes::Bytes;
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, RowVersion},
-};
+use embergrid_api::resource::binding::Mode;
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, RowVersion};
 use smallvec::SmallVec;
 
 use super::rescore_queue::RowKey;
 use crate::{
-    binding::{Mode, Scores},
+    binding::Scores,
     partition::{
         Change, Effect, MapView, ScoreTask, Ticket, View,
         draft::Draft,

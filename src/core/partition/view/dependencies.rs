@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{row::enrichment::Section, types::Result};
-
-use crate::catalog::{Binding, Catalog, Map, ModelVersion};
+use embergrid_base::row::enrichment::Section;
+use embergrid_catalog::{Binding, Catalog, Map, ModelVersion};
+use embergrid_types::Result;
 
 /// Everything that compiling one map reads of a catalog.
 #[derive(Debug, PartialEq)]

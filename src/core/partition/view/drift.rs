@@ -1,11 +1,11 @@
 //! The properties of a map that drift monitoring depends on.
 
+use embergrid_base::row::{RowRef, Scalar, Schema};
+use embergrid_definitions::expr::Periodicity;
+use embergrid_types::{MapId, Timestamp};
+
 use super::MapView;
-use crate::{drift::label_shares, expr::Periodicity, store::Record};
-use embergrid_base::{
-    row::{RowRef, Scalar, Schema},
-    types::{MapId, Timestamp},
-};
+use crate::{drift::label_shares, store::Record};
 
 /// A [share of a label](label_shares) that a live write has added its row to.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl MapView {
         })
     }
 
-    /// The [event time](crate::catalog::Map::time_column) of a row of the present schema.
+    /// The [event time](embergrid_catalog::Map::time_column) of a row of the present schema.
     pub fn event_time(&self, row: &RowRef<'_>) -> Option<Timestamp> {
         row.i64(self.time_column?).map(Timestamp)
     }

@@ -1,11 +1,10 @@
 //! The entities of a map, and the names of their features.
 
-use embergrid_base::{
-    row::Kind,
-    types::{Error, Result, shown_name},
-};
+use embergrid_base::row::Kind;
+use embergrid_definitions::enrich::Section;
+use embergrid_types::{Error, Result, shown_name};
 
-use crate::{enrich::Section, partition::MapView};
+use crate::partition::MapView;
 
 impl MapView {
     /// The names of the entities of its context windows, each once.

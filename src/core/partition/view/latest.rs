@@ -2,15 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{
-    row::{Editor, RowRef, Scalar, Schema, entity_key, latest::SILENT, with_scores},
-    types::{Error, Key, KeyKind, KeyRef, MapId, Result},
-};
+use embergrid_base::row::{Editor, RowRef, Scalar, Schema, entity_key, latest::SILENT, with_scores};
+use embergrid_catalog::{Catalog, Map};
+use embergrid_types::{Error, Key, KeyKind, KeyRef, MapId, Result};
 
-use crate::{
-    catalog::{Catalog, Map},
-    partition::Ttl,
-};
+use crate::partition::Ttl;
 
 /// The column of the event time in every latest map.
 const TIME: usize = 0;

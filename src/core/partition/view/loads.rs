@@ -8,12 +8,14 @@ use embergrid_base::{
         LABELS_ADMITTED, RowRef,
         enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
     },
-    types::{Class, Error, Key, WindowKey},
 };
-
-use crate::{
+use embergrid_definitions::{
     enrich::{Section, SectionKind},
     expr::{Source, StepBudget},
+};
+use embergrid_types::{Class, Error, Key, WindowKey};
+
+use crate::{
     partition::{MapView, Outcome, View},
     store::Record,
 };

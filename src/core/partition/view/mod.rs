@@ -15,20 +15,18 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    row::Kind,
-    types::{BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId},
+use embergrid_base::row::{Kind, schema_file::WhenFull};
+use embergrid_catalog::{Catalog, Map, Processors, Purge, Restoring};
+use embergrid_definitions::{
+    enrich::{Enricher, Incident, Section},
+    rolling::{Layout, Plan},
 };
+use embergrid_types::{BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId};
 use serde::{Deserialize, Serialize};
 
 use self::dependencies::Dependencies;
 use super::{CandidateView, LatestPlan, SplitView, UpdateJob, UpdatePlan};
-use crate::{
-    binding::{Compiled, Decider, compile_all},
-    catalog::{Catalog, Map, Processors, Purge, Restoring, WhenFull},
-    enrich::{Enricher, Incident, Section},
-    rolling::{Layout, Plan},
-};
+use crate::binding::{Compiled, Decider, compile_all};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,8 @@
 //! context to any writer. The rule behind a decision would teach a writer how to evade it, and so would an
 //! expression that an error quotes.
 
-use embergrid_base::{
-    row::{RowRef, Scalar, with_scores},
-    types::{Error, Result},
-};
+use embergrid_base::row::{RowRef, Scalar, with_scores};
+use embergrid_types::{Error, Result};
 
 use crate::{
     binding::Compiled,

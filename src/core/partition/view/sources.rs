@@ -3,17 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_api::resource::source::WriteMode;
-use embergrid_base::{
-    row::{Builder, Kind, Patch, Patcher, Scalar, Schema},
-    types::{ConnectorId, Key, MapId, Result, SplitId},
-};
+use embergrid_base::row::{Builder, Kind, Patch, Patcher, Scalar, Schema};
+use embergrid_catalog::{Catalog, Connector, DeleteEffect, Map, RunState, Source};
+use embergrid_types::{ConnectorId, Key, MapId, Result, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    catalog::{Catalog, Connector, DeleteEffect, Map, RunState, Source},
-    partition::SplitView,
-    store::SourceMark,
-};
+use crate::{partition::SplitView, store::SourceMark};
 
 /// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state
 /// map.

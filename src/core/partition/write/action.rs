@@ -6,14 +6,14 @@ use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
     row::{Patch, RowRef},
-    types::{Error, Key, Result, RowVersion, Timestamp},
 };
+use embergrid_catalog::Invocation;
+use embergrid_definitions::expr::Update;
+use embergrid_types::{Error, Key, Result, RowVersion, Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::operation::Operation;
 use crate::{
-    catalog::Invocation,
-    expr::Update,
     partition::{Answer, MapView, Op, Outcome, PutMode, RowEdit, Ttl, primary::log_writer::LogWriter},
     store::{Parts, Record, SourceMark},
 };

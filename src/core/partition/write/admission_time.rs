@@ -1,13 +1,12 @@
 //! The admission time of a new event, in whose order a backfill replays the events of all partitions
 //! (protocol rule 67).
 
-use embergrid_base::{
-    row::{ADMITTED, RowRef},
-    types::Result,
-};
+use embergrid_base::row::{ADMITTED, RowRef};
+use embergrid_definitions::{enrich::check_admission, rolling::Plan};
+use embergrid_types::Result;
 
 use super::operation::Operation;
-use crate::{enrich::check_admission, partition::primary::log_writer::LogWriter, rolling::Plan};
+use crate::partition::primary::log_writer::LogWriter;
 
 /// The greatest distance between the time of a batch and the clock of a primary that accepts it, in
 /// microseconds.

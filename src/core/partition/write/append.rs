@@ -1,7 +1,7 @@
 //! The stage `Append`: the producer of an operation appends its changes, together with its own record of
 //! progress.
 
-use embergrid_base::types::Error;
+use embergrid_types::Error;
 use smallvec::smallvec;
 
 use super::{Next, Stage, WritePath, operation::Operation, policy::Issuer};

@@ -6,8 +6,9 @@ use std::mem;
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar},
-    types::{Error, Result},
 };
+use embergrid_definitions::rolling::RowId;
+use embergrid_types::{Error, Result};
 use smallvec::SmallVec;
 
 use super::{
@@ -17,8 +18,8 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, Op, Outcome, RowId, Served, WindowChange, delivery::outbox::outbox_puts,
-        draft::Draft, primary::log_writer::LogWriter, scores::requests::ScoreSet,
+        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts, draft::Draft,
+        primary::log_writer::LogWriter, scores::requests::ScoreSet,
     },
     store::{Lineage, Parts, Record},
 };

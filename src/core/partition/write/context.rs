@@ -4,8 +4,9 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
-    types::{Error, SchemaId, Timestamp, Turn},
 };
+use embergrid_definitions::enrich::{Enricher, Incident, Section};
+use embergrid_types::{Error, SchemaId, Timestamp, Turn};
 
 use super::{
     Next, Stage, WritePath,
@@ -15,10 +16,7 @@ use super::{
     reads::Reads,
     wake::Wake,
 };
-use crate::{
-    enrich::{Enricher, Incident, Section},
-    partition::{Effect, MemoryPermit, ReadId, delivery::turns::skip_turns},
-};
+use crate::partition::{Effect, MemoryPermit, ReadId, delivery::turns::skip_turns};
 
 /// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the
 /// entry for the backups.

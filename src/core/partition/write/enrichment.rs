@@ -1,10 +1,12 @@
 //! Enrichment on the write path: everything that can refuse a write, before its event is admitted (protocol
 //! rules 59, 62 and 66).
 
-use embergrid_base::{
-    row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
-    types::{Result, SchemaId, Timestamp},
+use embergrid_base::row::{Editor, RowRef, Scalar, enrichment::ContextStatus};
+use embergrid_definitions::{
+    enrich::{Enricher, Progress, Rewrite, Section},
+    expr::{Source, StepBudget},
 };
+use embergrid_types::{Result, SchemaId, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
@@ -17,8 +19,6 @@ use super::{
     refresh::Refresh,
 };
 use crate::{
-    enrich::{Enricher, Progress, Rewrite, Section},
-    expr::{Source, StepBudget},
     partition::{
         Effect, MapView, Op,
         delivery::outbox::{Outgoing, check_targets},

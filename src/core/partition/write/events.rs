@@ -4,8 +4,13 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, with_known, with_scores},
-    types::Result,
 };
+use embergrid_definitions::{
+    enrich::Incident,
+    expr::{Source, StepBudget},
+    rolling::{Event, Plan, Untimely},
+};
+use embergrid_types::Result;
 
 use super::{
     admission_time::admission_time,
@@ -13,8 +18,6 @@ use super::{
     refresh::Refresh,
 };
 use crate::{
-    enrich::Incident,
-    expr::{Source, StepBudget},
     partition::{
         Effect, MapView, Request, WindowChange,
         draft::text_bytes,
@@ -25,7 +28,6 @@ use crate::{
         replica::window_states::{Fold, entity_of, window_state_in},
         upkeep::expired_events::remove_incomplete,
     },
-    rolling::{Event, Plan, Untimely},
     store::Record,
 };
 

@@ -1,9 +1,8 @@
 //! Reads of an entity's features, outside of any write.
 
-use embergrid_base::{
-    row::{Builder, Scalar, Writer, check_entity},
-    types::{Result, Timestamp},
-};
+use embergrid_base::row::{Builder, Scalar, Writer, check_entity};
+use embergrid_definitions::rolling::Plan;
+use embergrid_types::{Result, Timestamp};
 
 use crate::{
     partition::{
@@ -13,7 +12,6 @@ use crate::{
         upkeep::expired_events::remove_incomplete,
         view::entities::no_features,
     },
-    rolling::Plan,
     store::Record,
 };
 

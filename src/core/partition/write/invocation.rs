@@ -6,15 +6,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::Scalar,
-    types::{Key, Result, Timestamp},
-};
+use embergrid_base::row::Scalar;
+use embergrid_catalog::{Invocation, ProcessorVersion};
+use embergrid_definitions::rolling::Plan;
+use embergrid_types::{Key, Result, Timestamp};
 
 use crate::{
-    catalog::{Invocation, ProcessorVersion},
     partition::{MapView, Ticket, replica::window_states::window_state_in, view::entities::no_features},
-    rolling::Plan,
     store::Record,
 };
 
@@ -35,7 +33,7 @@ pub struct ProcessorTask {
     pub row: Option<Record>,
     /// Partition time.
     pub now: Timestamp,
-    /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
+    /// When the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
     pub deadline_us: Option<u64>,
     /// The committed window state of the key's entity.
     pub(crate) window_state: Option<Record>,

@@ -1,6 +1,6 @@
 //! Per-key FIFO locks.
 
-use embergrid_base::types::MapId;
+use embergrid_types::MapId;
 use smallvec::SmallVec;
 
 use crate::{partition::int_map::IntMap, store::KeyHash};

@@ -3,11 +3,9 @@
 use std::{cell::OnceCell, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_base::{
-    mutant::Mutant,
-    row::RowRef,
-    types::{Error, Precedence, Result},
-};
+use embergrid_api::resource::binding::{Mode, OnDeadline};
+use embergrid_base::{mutant::Mutant, row::RowRef};
+use embergrid_types::{Error, Precedence, Result};
 
 use super::{
     action::Lifetime,
@@ -15,7 +13,7 @@ use super::{
     policy::{Issuer, Policy},
 };
 use crate::{
-    binding::{Compiled, Mode, OnDeadline},
+    binding::Compiled,
     partition::{
         MapView, MemoryPermit, Op, Origin, ProcessorOutput, Request, View,
         delivery::outbox::Outgoing,

@@ -1,10 +1,8 @@
 //! A label that follows the table of a source belongs to that source (protocol rule 97). The next change of
 //! the table's row would silently undo the value of any other writer, so that writer is refused.
 
-use embergrid_base::{
-    row::{Kind, RowRef, Scalar},
-    types::{Error, Result},
-};
+use embergrid_base::row::{Kind, RowRef, Scalar};
+use embergrid_types::{Error, Result};
 
 use super::{
     WritePath,

@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Key, MapId, cold_sort_by_key},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Key, MapId, cold_sort_by_key};
 
 use super::{
     Stage, WritePath,
@@ -16,14 +14,16 @@ use super::{
     predecessors::Predecessors,
     wake::Wake,
 };
-use crate::partition::{
-    Request,
-    int_map::IntMap,
-    primary::admission::Cost,
-    producers::{source::Ingestion, update::Updates},
-    sorted_queue::SortedQueue,
+use crate::{
+    partition::{
+        Request,
+        int_map::IntMap,
+        primary::admission::Cost,
+        producers::{source::Ingestion, update::Updates},
+        sorted_queue::SortedQueue,
+    },
+    store::prefetch_value,
 };
-use crate::store::prefetch_value;
 
 /// The operations in progress at a primary.
 #[derive(Debug, Default)]

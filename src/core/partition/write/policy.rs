@@ -1,13 +1,12 @@
 //! The differences between live writes, history and dry runs, and between their producers. Stages read the
 //! [`Policy`], and never the mode of a request.
 
-use embergrid_base::{mutant::Mutant, types::JobId};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::UpdateMode;
+use embergrid_definitions::enrich::Dating;
+use embergrid_types::JobId;
 
-use crate::{
-    catalog::UpdateMode,
-    enrich::Dating,
-    partition::{Op, PutMode, SnapshotKind, SourceRecord, SourceRules, View},
-};
+use crate::partition::{Op, PutMode, SnapshotKind, SourceRecord, SourceRules, View};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

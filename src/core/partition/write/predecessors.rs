@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, num::NonZeroU64};
 
-use embergrid_base::types::{Error, Precedence, Result};
+use embergrid_types::{Error, Precedence, Result};
 
 /// The most tokens that are kept. Only those pile up whose successors never come.
 const MAX_TOKENS: usize = 4096;

@@ -1,11 +1,9 @@
 //! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it
 //! any more (protocol rule 29).
 
-use embergrid_base::{
-    mutant::Mutant,
-    row::ignored_warning,
-    types::{Error, Result},
-};
+use embergrid_base::{mutant::Mutant, row::ignored_warning};
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{Error, Result};
 
 use super::{
     Next, Stage, WritePath,
@@ -17,10 +15,7 @@ use super::{
     refresh::{Refresh, keep_missing_on_repeat},
     stored_event::{keep_fixed_columns, mark_corrected},
 };
-use crate::{
-    enrich::Incident,
-    partition::{Effect, delivery::turns::skip_turns},
-};
+use crate::partition::{Effect, delivery::turns::skip_turns};
 
 impl WritePath<'_> {
     #[inline]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::Result;
+use embergrid_catalog::{Invocation, ProcessorVersion};
+use embergrid_types::Result;
 
 use super::{Next, Stage, WritePath, key_locks::OpId, operation::Operation, wake::Wake};
 use crate::{
-    catalog::{Invocation, ProcessorVersion},
     partition::{
         Effect, MapView, ProcessorOutput, ProcessorTask, primary::entities::committed,
         replica::window_states::entity_of, scores::requests::Requester,

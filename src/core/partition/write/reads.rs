@@ -3,10 +3,12 @@
 
 use std::mem;
 
-use embergrid_base::{
-    row::MAX_ROW_BYTES,
-    types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey},
+use embergrid_base::row::MAX_ROW_BYTES;
+use embergrid_definitions::{
+    enrich::{Enricher, Incident, Section, SectionEvent},
+    rolling::RowId,
 };
+use embergrid_types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey};
 use smallvec::SmallVec;
 
 use super::{
@@ -15,8 +17,7 @@ use super::{
     refresh::Refresh,
 };
 use crate::{
-    enrich::{Enricher, Incident, Section, SectionEvent},
-    partition::{Announcement, Effect, Exchange, Read, ReadId, RowId, primary::log_writer::LogWriter},
+    partition::{Announcement, Effect, Exchange, Read, ReadId, primary::log_writer::LogWriter},
     store::Record,
 };
 

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar, label::BoolLabel},
-    types::{Error, Result},
 };
+use embergrid_types::{Error, Result};
 
 use super::{
     Stage, WritePath,

@@ -17,14 +17,12 @@
 //! A stored event keeps all of its columns, so only its dry runs and corrections get here. Computed columns
 //! always follow their inputs, and scores have [their own rules](crate::partition::scores::kept).
 
-use embergrid_base::{
-    row::{Editor, Kind, RowRef, keep_missing},
-    types::{JoinId, Result},
-};
+use embergrid_base::row::{Editor, Kind, RowRef, keep_missing};
+use embergrid_definitions::enrich::Section;
+use embergrid_types::{JoinId, Result};
 
 use super::operation::{Operation, Write};
 use crate::{
-    enrich::Section,
     partition::{
         MapView,
         scores::{kept::is_settled, overwrite::Overwrite},

@@ -7,10 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, Result},
-};
+use embergrid_base::row::RowRef;
+use embergrid_types::{Error, Result};
 
 use super::{
     Next, Stage, WritePath,

@@ -2,10 +2,9 @@
 //! with its row.
 
 use bytes::Bytes;
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Class, Result},
-};
+use embergrid_api::resource::binding::Mode;
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Class, Result};
 
 use super::{
     Next, Stage, WritePath,
@@ -15,7 +14,7 @@ use super::{
     wake::Wake,
 };
 use crate::{
-    binding::{Mode, Scores},
+    binding::Scores,
     partition::{
         Effect, ScoreTask, ServedBy, Ticket,
         draft::Draft,

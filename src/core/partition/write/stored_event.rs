@@ -17,8 +17,8 @@
 use embergrid_base::{
     mutant::Mutant,
     row::{CORRECTED, Editor, RowRef, Scalar, Schema},
-    types::{Error, Result, Timestamp},
 };
+use embergrid_types::{Error, Result, Timestamp};
 
 use super::{
     action::Lifetime,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, MapId};
+use embergrid_types::{Error, MapId};
 
 use super::{
     Stage, WritePath,

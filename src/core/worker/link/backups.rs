@@ -1,6 +1,6 @@
 //! Connects the receivers of a worker's links with its backups.
 
-use embergrid_base::types::{Now, PartitionId};
+use embergrid_types::{Now, PartitionId};
 
 use super::message::{Batch, LinkRecord};
 use crate::{

@@ -10,7 +10,7 @@
 //! ```
 
 use bytes::{Buf, Bytes};
-use embergrid_base::types::{Incarnation, PartitionId, codec};
+use embergrid_types::{Incarnation, PartitionId, codec};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -21,10 +21,13 @@ mod sender;
 
 use std::iter;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{NodeId, Now, PartitionId, Seq},
-};
+use backoff::AttachBackoff;
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{NodeId, Now, PartitionId, Seq};
+use message::StreamId;
+pub use message::{LinkMessage, LinkSummary, WorkerId};
+use receiver::Receiver;
+use sender::Sender;
 use smallvec::SmallVec;
 
 use super::{Effect, Traffic, Worker};
@@ -32,11 +35,6 @@ use crate::{
     partition::{self, Body, Core, Frame, PrefetchStep},
     store::PREFETCH_BATCH,
 };
-use backoff::AttachBackoff;
-use message::StreamId;
-pub use message::{LinkMessage, LinkSummary, WorkerId};
-use receiver::Receiver;
-use sender::Sender;
 
 /// The links of a worker. They are few enough to be searched one by one.
 #[derive(Default)]

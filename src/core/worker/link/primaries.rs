@@ -2,10 +2,8 @@
 
 use std::mem;
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Now, PartitionId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Now, PartitionId};
 
 use super::{Link, message::Acknowledgement};
 use crate::worker::{Effect, Worker, unit::core_in};

@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeSet, mem};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{PartitionId, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{PartitionId, Seq};
 
 use super::{
     message::{Acknowledgement, Batch, Echo, StreamId},

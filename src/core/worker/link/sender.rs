@@ -6,19 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_base::{
-    mutant::Mutant,
-    types::{PartitionId, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::AdaptiveTimeout;
+use embergrid_types::{PartitionId, Seq};
 
 use super::{
     message::{Batch, Echo, Records, StreamId},
     queue::AckQueue,
 };
-use crate::{
-    catalog::AdaptiveTimeout,
-    partition::{Attachment, Entry, Timing},
-};
+use crate::partition::{Attachment, Entry, Timing};
 
 /// A batch that holds this many bytes takes no further entry.
 const BATCH_BYTES: usize = 256 << 10;

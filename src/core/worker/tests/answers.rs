@@ -1,11 +1,12 @@
 //! The answers kept for retries are bounded over all partitions of a node (protocol rule 11).
 
+use embergrid_types::{Class, PartitionId, RequestId, SessionId};
+
 use super::sole::{PARTITIONS, sole_holder, tick};
 use crate::{
     partition::{Limits, Request, tests::bench::*},
     worker::{Input, Worker},
 };
-use embergrid_base::types::{Class, PartitionId, RequestId, SessionId};
 
 const VALUE: usize = 10_000;
 const BUDGET: usize = 40 * VALUE;

@@ -2,13 +2,15 @@
 
 use std::{ops::Range, sync::Arc};
 
+use embergrid_base::row::schema_file::{MapFile, WhenFull};
+use embergrid_catalog::Command;
+use embergrid_types::{Class, Error, MapId, NodeId, Now, PartitionId};
+
 use super::sole::{PARTITIONS, sole_holder, tick};
 use crate::{
-    catalog::{Command, MapFile, WhenFull},
     partition::{Limits, Request, tests::bench::*},
     worker::{Input, Worker},
 };
-use embergrid_base::types::{Class, Error, MapId, NodeId, Now, PartitionId};
 
 /// A full node whose cache has the rows of these keys, with 100 bytes each.
 struct FullNode {

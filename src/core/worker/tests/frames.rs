@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, Configuration, Replica};
+use embergrid_types::{Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion};
+
 use crate::{
-    catalog::{Catalog, Configuration, Replica},
     partition::{Body, Frame, Limits, Timing, View, tests::bench::*},
     worker::{Input, Setup, Traffic, Worker},
-};
-use embergrid_base::types::{
-    Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion,
 };
 
 const PARTITIONS: u16 = 3;

@@ -2,12 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use embergrid_base::types::{
+use embergrid_catalog::{Catalog, Configuration, Replica};
+use embergrid_types::{
     Epoch, Generation, Incarnation, JoinId, NodeId, Now, PartitionId, PlacementVersion, codec,
 };
 
 use crate::{
-    catalog::{Catalog, Configuration, Replica},
     partition::{
         Limits, Op, PutMode, Timing, View,
         tests::bench::{Bench, PLAIN, key, op},

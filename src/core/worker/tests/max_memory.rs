@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::schema_file::{MapFile, WhenFull};
+use embergrid_catalog::Command;
+use embergrid_types::{Class, Error, MapId, PartitionId};
+
 use super::sole::{PARTITIONS, sole_holder, tick};
 use crate::{
-    catalog::{Command, MapFile, WhenFull},
     partition::{Limits, Request, tests::bench::*},
     worker::{Input, Worker},
 };
-use embergrid_base::types::{Class, Error, MapId, PartitionId};
 
 const LIMITED: MapId = MapId(3);
 const LIMIT: u64 = 100_003;

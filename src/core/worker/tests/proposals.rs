@@ -1,11 +1,12 @@
 //! Configuration changes are proposed once, and refused as often as they were asked for.
 
+use embergrid_catalog::{Catalog, Command, Founding, Node, Response};
+use embergrid_types::{Epoch, Error, Generation, JoinId, NodeId, PartitionId};
+
 use crate::{
-    catalog::{Catalog, Command, Founding, Node, Response},
     partition::Proposal,
     worker::{Outcome, Proposals, Proposed, Refused, Settled},
 };
-use embergrid_base::types::{Epoch, Error, Generation, JoinId, NodeId, PartitionId};
 
 fn asked(partition: u16, epoch: u64, change: Proposal) -> Proposed {
     Proposed { partition: PartitionId(partition), generation: Generation(1), epoch: Epoch(epoch), change }

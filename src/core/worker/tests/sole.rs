@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, Configuration, Replica};
+use embergrid_types::{Epoch, Error, Generation, Incarnation, JoinId, NodeId, Now, PlacementVersion};
+
 use crate::{
-    catalog::{Catalog, Configuration, Replica},
     partition::{Limits, Timing, View},
     worker::{Effect, Input, Setup, Worker},
 };
-use embergrid_base::types::{Epoch, Error, Generation, Incarnation, JoinId, NodeId, Now, PlacementVersion};
 
 pub(super) const PARTITIONS: u16 = 50;
 

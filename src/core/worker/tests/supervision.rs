@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::{
-    catalog::{
-        Catalog, Command, Founding, Node,
-        supervisor::{Beacon, Grant, Headroom, Input, MemoryUse, Settings},
-    },
-    worker::{
-        supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
-        timekeeper::Offset,
-    },
+use embergrid_catalog::{
+    Catalog, Command, Founding, Node,
+    supervisor::{Beacon, Grant, Headroom, Input, MemoryUse, Settings},
 };
-use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, PlacementVersion};
+use embergrid_types::{Incarnation, NodeId, Now, PartitionId, PlacementVersion};
+
+use crate::worker::{
+    supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
+    timekeeper::Offset,
+};
 
 const ME: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);

@@ -2,6 +2,7 @@
 
 use std::{cell::RefCell, sync::Arc};
 
+use embergrid_types::{Error, Result};
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList,
     OrderByExpr, OrderBySort,
@@ -22,7 +23,6 @@ use crate::expr::{
     node::{Node, Operator},
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
 
 /// The distinct aggregates of a query.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! The types of `+`, `-`, `*`, `/` and `%`.
 
+use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;
 
 use super::{Compiler, Typed, at, converted, fields, folded, widened};
@@ -12,7 +13,6 @@ use crate::expr::{
     },
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     pub(super) fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {

@@ -2,6 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
+use embergrid_types::{Error, Result, SchemaId, nearest, shown_name};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Ident};
 
 use super::{Compiler, Typed, constant_text, operand::argument};
@@ -9,7 +10,6 @@ use crate::expr::{
     Attachment, CallSite, Expr, Prediction, SelectContext, node::Node, parameter, parse::position,
     value::Type,
 };
-use embergrid_base::types::{Error, Result, SchemaId, nearest, shown_name};
 
 /// The most calls of `predict` in a statement.
 const MAX_PREDICTIONS: usize = 16;

@@ -1,5 +1,6 @@
 //! Conditions: comparisons and what joins them.
 
+use embergrid_types::{Error, Result, TimeUnit, check_expression_length};
 use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 
 use super::{
@@ -16,7 +17,6 @@ use crate::expr::{
     set::ConstantSet,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, TimeUnit, check_expression_length};
 
 impl Compiler<'_> {
     /// `a AND b AND c`, which sqlparser nests to the left, as one node.

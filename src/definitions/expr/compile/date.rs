@@ -1,5 +1,6 @@
 //! The functions of the calendar.
 
+use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;
 
 use super::{Compiler, Typed, at, constant_text, converted, exactly, time};
@@ -7,7 +8,6 @@ use crate::expr::{
     calendar::Field, cast::Target, function::Function, function_table::DateCall, time_printer::TimePrinter,
     truncate::Unit, value::Type,
 };
-use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     /// `wrong` makes the error for other arguments.

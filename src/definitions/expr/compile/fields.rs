@@ -1,6 +1,7 @@
 //! Type inference for the fields of a [record](crate::expr::record). Values of known types pass through
 //! unchanged.
 
+use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;
 
 use super::{Compiler, Typed, at};
@@ -11,7 +12,6 @@ use crate::expr::{
     time_text::parse_time,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     /// Compiles an operand. A field takes the type that is demanded.

@@ -1,6 +1,7 @@
 //! Intervals. One of a fixed length is an integer of milliseconds, as the difference of two timestamps is.
 //! One with months has no value of its own, and only shifts a time.
 
+use embergrid_types::{Error, Result};
 use jiff::{Span, SpanRelativeTo};
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, DateTimeField, Expr, Interval, UnaryOperator};
 
@@ -11,7 +12,6 @@ use crate::expr::{
     record::Demand,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
 
 /// The parts of an interval. Both have the same sign.
 #[derive(Clone, Copy)]

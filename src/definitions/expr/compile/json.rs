@@ -1,5 +1,6 @@
 //! `->`, `->>` and the functions of JSON.
 
+use embergrid_types::{Error, Result, check_expression_length};
 use sqlparser::ast::Expr;
 
 use super::{Typed, at, converted};
@@ -10,7 +11,6 @@ use crate::expr::{
     node::Node,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, check_expression_length};
 
 /// A function of a document and a path. Without a path it reads the whole document.
 pub(super) fn extraction(

@@ -18,13 +18,13 @@ mod vector;
 
 use std::cell::Cell;
 
+use embergrid_types::{Error, KeyRef, Result, Timestamp, from_hex, shown_name};
 use sqlparser::{
     ast::{BinaryOperator, CastKind, DataType, Expr, Ident, UnaryOperator, Value as Literal, ValueWithSpan},
     tokenizer::Location,
 };
 
 pub(super) use self::select::select;
-
 use self::{aggregate::Aggregates, attachment::StatementState, select::Aliases};
 use super::{
     calendar::Field,
@@ -39,7 +39,6 @@ use super::{
     time_text::parse_time,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex, shown_name};
 
 /// The maximum depth of a tree. A chain of `AND` or `OR` is one level; a chain of `+` has one level per term.
 const MAX_DEPTH: usize = 100;

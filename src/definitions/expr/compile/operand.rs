@@ -1,5 +1,6 @@
 //! Binary operators, `CASE`, casts and functions.
 
+use embergrid_types::{Error, Result, nearest, shown_name};
 use sqlparser::ast::{
     BinaryOperator, CaseWhen, CeilFloorKind, DataType, DateTimeField, Expr, Function as Call, FunctionArg,
     FunctionArgExpr, FunctionArguments,
@@ -27,7 +28,6 @@ use crate::expr::{
     text::Text,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, nearest, shown_name};
 
 /// Usual functions of analysts that the grid lacks. The nearest name would only mislead.
 const LEFT_TO_DUCKDB: [&str; 9] =

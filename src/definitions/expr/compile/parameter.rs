@@ -1,5 +1,7 @@
 //! Placeholders, which compile to the constants of their parameters.
 
+use embergrid_base::row::Parameter;
+use embergrid_types::{Error, Result, check_expression_length};
 use sqlparser::ast::{Expr, Value as Literal, ValueWithSpan};
 
 use super::{Compiler, Typed};
@@ -7,10 +9,6 @@ use crate::expr::{
     COMPILED_SIZE_FACTOR,
     node::{Comparand, Node},
     parameter::{constant, find},
-};
-use embergrid_base::{
-    row::Parameter,
-    types::{Error, Result, check_expression_length},
 };
 
 /// The most memory for the constants of parameters. Each use of a parameter copies it.

@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_base::row::{Column, Kind};
+use embergrid_types::{Error, Result, SchemaId, shown_name};
 use sqlparser::ast::{self, Ident, Value as Literal, ValueWithSpan};
 
 use super::{Aggregates, Compiler, MAX_OPERATIONS, StatementState, Typed, at};
@@ -14,10 +16,6 @@ use crate::expr::{
     node::Node,
     statement::{GroupBy, Item, OrderBy, Term},
     value::{Type, Value},
-};
-use embergrid_base::{
-    row::{Column, Kind},
-    types::{Error, Result, SchemaId, shown_name},
 };
 
 /// The most references to the select list, by alias or position. Each compiles its expression again.

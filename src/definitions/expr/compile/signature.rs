@@ -1,5 +1,7 @@
 //! The types of aggregate functions.
 
+use embergrid_base::row::{Kind, Schema};
+
 use super::{Typed, converted};
 use crate::expr::{
     AggregateFunction, Direction, Percentile,
@@ -9,7 +11,6 @@ use crate::expr::{
     node::Node,
     value::{Type, Value},
 };
-use embergrid_base::row::{Kind, Schema};
 
 /// The error says what the function takes.
 type Checked<T> = Result<T, &'static str>;

@@ -1,5 +1,6 @@
 //! The operators of texts, and the functions that have a syntax of their own.
 
+use embergrid_types::{Error, Result};
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TrimWhereField, Value as Literal};
 
 use super::{Compiler, Typed, at, converted};
@@ -11,7 +12,6 @@ use crate::expr::{
     regex::{self, Regex},
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
     /// `||`, of which one side is a text.

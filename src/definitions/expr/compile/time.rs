@@ -1,5 +1,6 @@
 //! `EXTRACT`, `AT TIME ZONE`, conversions to times, and `NOW()`, which compiles to a constant.
 
+use embergrid_types::{Error, Result, TimeUnit, shown_name};
 use jiff::tz::TimeZone;
 use sqlparser::ast::Expr;
 
@@ -13,7 +14,6 @@ use crate::expr::{
     time_format::TimeFormat,
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result, TimeUnit, shown_name};
 
 impl Compiler<'_> {
     pub(super) fn extract(&self, field: Field, of: &Expr, depth: usize) -> Result<Typed> {

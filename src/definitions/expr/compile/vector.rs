@@ -1,5 +1,7 @@
 //! Vectors: `[1, 2]`, `v[i]` and distances.
 
+use embergrid_base::row::VectorRef;
+use embergrid_types::{Error, Result};
 use sqlparser::ast::{AccessExpr, Expr, Subscript};
 
 use super::{Compiler, Typed, at, exactly, unsupported};
@@ -9,10 +11,6 @@ use crate::expr::{
     record::Demand,
     value::{Type, Value},
     vector::{self, Distance, VectorFunction},
-};
-use embergrid_base::{
-    row::VectorRef,
-    types::{Error, Result},
 };
 
 impl Compiler<'_> {

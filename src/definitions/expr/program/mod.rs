@@ -23,8 +23,8 @@ use std::ops::Range;
 use embergrid_base::{
     mutant::Mutant,
     row::{Cells, RowRef, Schema, Slot},
-    types::{KeyRef, SchemaId},
 };
+use embergrid_types::{KeyRef, SchemaId};
 
 use self::{
     assembler::Assembler,

@@ -2,7 +2,8 @@
 
 use std::{cell::Cell, mem};
 
-use embergrid_base::{row::Scalar, types::Timestamp};
+use embergrid_base::row::Scalar;
+use embergrid_types::Timestamp;
 
 use super::{
     BatchRow, LaneMask, Program,

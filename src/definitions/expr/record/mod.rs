@@ -9,6 +9,9 @@ mod path;
 
 use std::cell::Cell;
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Result;
+
 pub use self::path::{FieldPath, Part, Step};
 pub(super) use self::{
     demand::{Demand, compare_fields, for_cast},
@@ -21,7 +24,6 @@ use super::{
     node::Node,
     parse,
 };
-use embergrid_base::{row::Scalar, types::Result};
 
 /// A type-checked expression over a record. Two are equal if they differ only in spelling.
 #[derive(Clone, Debug)]

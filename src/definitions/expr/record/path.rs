@@ -4,6 +4,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, fmt};
 
+use embergrid_types::{Error, Result};
 use sqlparser::{
     ast::Ident,
     keywords::Keyword,
@@ -11,7 +12,6 @@ use sqlparser::{
 };
 
 use crate::expr::{node::Node, parse::position, value::Type};
-use embergrid_base::types::{Error, Result};
 
 /// The most steps of a path. It bounds the recursion of readers.
 const MAX_STEPS: usize = 32;

@@ -1,13 +1,12 @@
 //! The work for a text and a row is bounded, whatever they hold.
 
+use embergrid_base::row::{Builder, MAX_ROW_BYTES, RowRef, Scalar};
+use embergrid_types::KeyRef;
+
 use super::{row, schema, value};
 use crate::expr::{
     Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update, Value, compiled_definition_bytes,
     node::Node, regex,
-};
-use embergrid_base::{
-    row::{Builder, MAX_ROW_BYTES, RowRef, Scalar},
-    types::KeyRef,
 };
 
 /// The steps to evaluate a text on a row of short values.
@@ -163,7 +162,7 @@ fn a_condition_that_fails_is_not_just_false() {
     assert_eq!(matches("name LIKE '%b%' OR name ILIKE '%A'"), Ok(true));
     assert!(matches("LENGTH(name || name) > 0").unwrap_err().message.contains("longer than a row"));
     let error = matches(&vec!["LOWER(name) = ''"; 90].join(" OR ")).unwrap_err();
-    assert_eq!(error.class, embergrid_base::types::Class::Invalid);
+    assert_eq!(error.class, embergrid_types::Class::Invalid);
 }
 
 #[test]

@@ -17,11 +17,10 @@ mod updates;
 mod values;
 mod vectors;
 
+use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef, Writer};
+use embergrid_types::{KeyKind, KeyRef, SchemaId, Timestamp};
+
 use super::{Expr, Predicate, Scope, Source, StepBudget, Value};
-use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef, Writer},
-    types::{KeyKind, KeyRef, SchemaId, Timestamp},
-};
 
 fn schema() -> Schema {
     Schema::new(

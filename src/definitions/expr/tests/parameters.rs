@@ -1,10 +1,10 @@
 //! Parameters, as constants of a statement and as literals of a bound text.
 
+use embergrid_base::row::{Parameter, Parameters};
 use proptest::prelude::*;
 
 use super::*;
 use crate::expr::bind;
-use embergrid_base::row::{Parameter, Parameters};
 
 fn evaluate(text: &str, parameters: &Parameters) -> Result<String, String> {
     let schema = schema();

@@ -1,7 +1,9 @@
 //! Expressions over records, whose fields take their types from their context.
 
+use embergrid_base::row::Scalar;
+use embergrid_types::Timestamp;
+
 use crate::expr::{Argument, RecordExpr, StepBudget};
-use embergrid_base::{row::Scalar, types::Timestamp};
 
 /// The value of an expression for these values of its fields, or its error.
 fn value(text: &str, fields: &[Scalar<'_>]) -> String {

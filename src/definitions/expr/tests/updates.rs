@@ -1,11 +1,10 @@
 //! Updates.
 
+use embergrid_base::row::{RowRef, Scalar, Writer, to_json, with_scores};
+use embergrid_types::{KeyKind, KeyRef};
+
 use super::{row, schema};
 use crate::expr::{Scope, Update};
-use embergrid_base::{
-    row::{RowRef, Scalar, Writer, to_json, with_scores},
-    types::{KeyKind, KeyRef},
-};
 
 #[test]
 fn updates_see_the_row_as_it_was() {

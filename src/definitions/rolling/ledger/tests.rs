@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::{
-    row::{Builder, RowRef, Scalar},
-    types::{KeyRef, Timestamp},
-};
+use embergrid_base::row::{Builder, RowRef, Scalar};
+use embergrid_types::{KeyRef, Timestamp};
 use proptest::prelude::*;
 
 use super::{MIN_CLOSED, MIN_ENTRIES};

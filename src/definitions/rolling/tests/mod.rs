@@ -5,10 +5,8 @@ mod sensors;
 use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Builder, RowRef, Scalar},
-    types::{KeyRef, Result, Timestamp},
-};
+use embergrid_base::row::{Builder, RowRef, Scalar};
+use embergrid_types::{KeyRef, Result, Timestamp};
 use proptest::prelude::*;
 
 use super::{Event, Plan, WindowState, set, with_features};

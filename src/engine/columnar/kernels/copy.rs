@@ -5,10 +5,15 @@ use foldhash::HashSet;
 use pulp::bytemuck::{Pod, cast_slice_mut};
 use smallvec::SmallVec;
 
-use crate::columnar::instruction::{Kernel, Layout, Span, Tile};
-use crate::columnar::symbol::{Column, each_precision};
-use crate::columnar::{BLOCK, Builder, Precision, Term};
-use crate::{operators::Packed, simd::vectorized};
+use crate::{
+    columnar::{
+        BLOCK, Builder, Precision, Term,
+        instruction::{Kernel, Layout, Span, Tile},
+        symbol::{Column, each_precision},
+    },
+    operators::Packed,
+    simd::vectorized,
+};
 
 impl Builder {
     /// Materialises the terms as contiguous columns. Emits nothing if they already are.

@@ -5,15 +5,18 @@
 
 use std::marker::PhantomData;
 
-use pulp::bytemuck::{cast_slice, cast_slice_mut};
-use pulp::{Arch, Simd, WithSimd};
+use pulp::{
+    Arch, Simd, WithSimd,
+    bytemuck::{cast_slice, cast_slice_mut},
+};
 use smallvec::SmallVec;
 
 use super::lines::lanewise;
-use crate::budget;
-use crate::columnar::symbol::each_precision;
-use crate::columnar::{BLOCK, Builder, Math, Precision, Term};
-use crate::operators::{Float, Packed, PanelView, Panels, walked};
+use crate::{
+    budget,
+    columnar::{BLOCK, Builder, Math, Precision, Term, symbol::each_precision},
+    operators::{Float, Packed, PanelView, Panels, walked},
+};
 
 /// The term that is summed for a value `x` and a weight `w`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

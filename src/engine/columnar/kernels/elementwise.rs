@@ -2,11 +2,16 @@
 
 use std::ops::Range;
 
-use crate::columnar::builder::reserve;
-use crate::columnar::symbol::{INTEGER_LIMIT, each_precision};
-use crate::columnar::{BLOCK, Builder, Math, Precision, Term};
-use crate::operators::{Loops, Packed, powers};
-use crate::{DType, simd::vectorized};
+use crate::{
+    DType,
+    columnar::{
+        BLOCK, Builder, Math, Precision, Term,
+        builder::reserve,
+        symbol::{INTEGER_LIMIT, each_precision},
+    },
+    operators::{Loops, Packed, powers},
+    simd::vectorized,
+};
 
 /// A function of two numbers. Comparisons give 0 or 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,18 @@
 
 use pulp::bytemuck::cast_slice_mut;
 
-use crate::columnar::instruction::{Text, TextInput};
-use crate::columnar::symbol::{INTEGER_BIAS, INTEGER_LIMIT};
-use crate::columnar::{Builder, Term};
-use crate::{DType, operators::Packed, simd::vectorized, tensor::Element, transpose::to_columns};
+use crate::{
+    DType,
+    columnar::{
+        Builder, Term,
+        instruction::{Text, TextInput},
+        symbol::{INTEGER_BIAS, INTEGER_LIMIT},
+    },
+    operators::Packed,
+    simd::vectorized,
+    tensor::Element,
+    transpose::to_columns,
+};
 
 impl Builder {
     /// The `width` elements of a row of input number `input`.

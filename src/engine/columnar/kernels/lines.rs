@@ -1,7 +1,10 @@
 //! Iteration along one axis of a tensor, for many lines side by side.
 
-use crate::columnar::{BLOCK, Builder, Term};
-use crate::{operators::Packed, simd::vectorized};
+use crate::{
+    columnar::{BLOCK, Builder, Term},
+    operators::Packed,
+    simd::vectorized,
+};
 
 /// A tensor seen as `[outer, along, inner]`: `outer * inner` lines of `along` elements.
 #[derive(Clone, Copy, Debug)]

@@ -1,9 +1,11 @@
 //! Products of two matrices that both depend on the row, as in attention.
 
 use super::lines::{lanewise, load};
-use crate::columnar::symbol::each_precision;
-use crate::columnar::{BLOCK, Math, Term};
-use crate::{operators::Packed, simd::vectorized};
+use crate::{
+    columnar::{BLOCK, Math, Term, symbol::each_precision},
+    operators::Packed,
+    simd::vectorized,
+};
 
 /// The number of rows of the left matrix that are accumulated at once.
 const ROWS: usize = 4;

@@ -1,9 +1,10 @@
 //! ArgMax, ArgMin and TopK. Ties go to the lowest index.
 
 use super::lines::{LineKernel, Strip, lanewise};
-use crate::columnar::symbol::each_precision;
-use crate::columnar::{Builder, Lines, Precision, Term};
-use crate::operators::Packed;
+use crate::{
+    columnar::{Builder, Lines, Precision, Term, symbol::each_precision},
+    operators::Packed,
+};
 
 /// Insertion takes `k` steps per element; above this the plan's sort is faster.
 const MAX_K: usize = 64;

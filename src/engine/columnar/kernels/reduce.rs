@@ -1,11 +1,14 @@
 //! Reductions along an axis, and the normalisations that are built from them. Sums are accumulated in `f64`,
 //! as in the plan.
 
-use super::elementwise::{max, min};
-use super::lines::{LineKernel, Strip, lanewise};
-use crate::columnar::symbol::each_precision;
-use crate::columnar::{Binary, Lines, Math, Term};
-use crate::operators::Packed;
+use super::{
+    elementwise::{max, min},
+    lines::{LineKernel, Strip, lanewise},
+};
+use crate::{
+    columnar::{Binary, Lines, Math, Term, symbol::each_precision},
+    operators::Packed,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reduction {

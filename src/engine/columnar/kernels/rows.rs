@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::columnar::{Builder, Term};
-use crate::forest::{self, Forest, Scalar};
+use crate::{
+    columnar::{Builder, Term},
+    forest::{self, Forest, Scalar},
+};
 
 impl Builder {
     /// Evaluates the forest, producing one column per target.

@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use crate::columnar::builder::reserve;
-use crate::columnar::instruction::TextInput;
-use crate::columnar::symbol::each_precision;
-use crate::columnar::{Binary, Builder, Precision, Term, repeat_each};
-use crate::operators::{Packed, float_key};
 use crate::{
-    Data, Tensor, budget, dictionary::Dictionary, simd::vectorized, tensor::Element, transpose::transpose,
+    Data, Tensor, budget,
+    columnar::{
+        Binary, Builder, Precision, Term, builder::reserve, instruction::TextInput, repeat_each,
+        symbol::each_precision,
+    },
+    dictionary::Dictionary,
+    operators::{Packed, float_key},
+    simd::vectorized,
+    tensor::Element,
+    transpose::transpose,
 };
 
 /// Tables of at most this many entries are searched by comparing each entry with all lanes.

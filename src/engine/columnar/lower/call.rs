@@ -1,13 +1,16 @@
 //! A node as a lowering rule sees it.
 
-use std::ops::Range;
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
-use crate::columnar::builder::reserve;
-use crate::columnar::symbol::{BatchAxis, Content, Symbol};
-use crate::columnar::{Builder, Lines, Precision, Term};
-use crate::operators::{self, Spec, strides, walked};
-use crate::{DType, Data, Tensor, budget};
+use crate::{
+    DType, Data, Tensor, budget,
+    columnar::{
+        Builder, Lines, Precision, Term,
+        builder::reserve,
+        symbol::{BatchAxis, Content, Symbol},
+    },
+    operators::{self, Spec, strides, walked},
+};
 
 /// The plan's kernel for the node.
 pub(super) type Kernel<'a> = &'a dyn Fn(&[Option<Arc<Tensor>>]) -> Option<Vec<Tensor>>;

@@ -1,8 +1,11 @@
 //! Rules for element-wise operators.
 
 use super::{Call, Lowered, sizes};
-use crate::columnar::{Binary, Builder, Precision, Term};
-use crate::{DType, operators::Loops};
+use crate::{
+    DType,
+    columnar::{Binary, Builder, Precision, Term},
+    operators::Loops,
+};
 
 pub(crate) fn unary(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;

@@ -1,11 +1,10 @@
 //! Rules for operators that take indices. Negative indices that depend on the row cause a bail-out.
 
-use super::call::transposed;
-use super::movement::moved;
-use super::{Call, Lowered};
-use crate::columnar::symbol::BatchAxis;
-use crate::columnar::{Binary, Builder, Lines, Precision, Term};
-use crate::operators::{axis, walked};
+use super::{Call, Lowered, call::transposed, movement::moved};
+use crate::{
+    columnar::{Binary, Builder, Lines, Precision, Term, symbol::BatchAxis},
+    operators::{axis, walked},
+};
 
 /// Indexing into a row takes two instructions for each candidate.
 const MAX_CANDIDATES: usize = 64;

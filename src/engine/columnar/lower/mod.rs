@@ -14,19 +14,26 @@ pub(crate) mod reshape;
 mod scan;
 mod sizes;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 pub(crate) use call::{Call, Lowered};
 
-use super::builder::reserve;
-use super::output::Output;
-use super::symbol::{BatchAxis, Content, Symbol};
-use super::{Builder, Program, Term};
-use crate::budget::{self, Budget};
-use crate::graph::{self, Graph, ValueId};
-use crate::operators::{self, Spec, WeightCache};
-use crate::{DType, Dim, Error, Limits, Options, Port, Tensor, plan::Plan};
+use super::{
+    Builder, Program, Term,
+    builder::reserve,
+    output::Output,
+    symbol::{BatchAxis, Content, Symbol},
+};
+use crate::{
+    DType, Dim, Error, Limits, Options, Port, Tensor,
+    budget::{self, Budget},
+    graph::{self, Graph, ValueId},
+    operators::{self, Spec, WeightCache},
+    plan::Plan,
+};
 
 /// Lowering gives up beyond these limits on memory (in bytes) and work.
 const MAX_MEMORY: usize = 128 << 20;

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use super::reshape::given_sizes;
-use super::{Call, Lowered};
-use crate::columnar::symbol::BatchAxis;
-use crate::columnar::{Builder, Term};
-use crate::{Tensor, operators::axis, tensor::Element};
+use super::{Call, Lowered, reshape::given_sizes};
+use crate::{
+    Tensor,
+    columnar::{Builder, Term, symbol::BatchAxis},
+    operators::axis,
+    tensor::Element,
+};
 
 /// Rearranges the terms of the first `count` inputs. The mapping is found by running the plan's kernel on
 /// element indices.

@@ -1,11 +1,17 @@
 //! Rules for matrix products and distances.
 
-use super::call::{broadcast_batch, stretch, transposed};
-use super::{Call, Lowered};
-use crate::columnar::builder::reserve;
-use crate::columnar::symbol::{BatchAxis, Symbol};
-use crate::columnar::{Binary, Builder, Math, Metric, Precision, Term};
-use crate::operators::{dense_panels, einsum_labels, row_major, walked};
+use super::{
+    Call, Lowered,
+    call::{broadcast_batch, stretch, transposed},
+};
+use crate::{
+    columnar::{
+        Binary, Builder, Math, Metric, Precision, Term,
+        builder::reserve,
+        symbol::{BatchAxis, Symbol},
+    },
+    operators::{dense_panels, einsum_labels, row_major, walked},
+};
 
 pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let rank = call.input(0)?.shape.len();

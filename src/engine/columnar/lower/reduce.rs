@@ -3,11 +3,13 @@
 use std::ops::Range;
 
 use super::{Call, Lowered};
-use crate::columnar::symbol::BatchAxis;
-use crate::columnar::{
-    Binary, Builder, Lines, Math, Order, Precision, Reduction, Term, constants, repeat_each,
+use crate::{
+    columnar::{
+        Binary, Builder, Lines, Math, Order, Precision, Reduction, Term, constants, repeat_each,
+        symbol::BatchAxis,
+    },
+    operators::{axis, walked},
 };
-use crate::operators::{axis, walked};
 
 /// The batch axis after these dimensions were reduced, and removed or kept.
 fn remaining_batch(call: &Call<'_>, axes: Range<usize>) -> Option<BatchAxis> {

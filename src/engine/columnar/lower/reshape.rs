@@ -1,9 +1,10 @@
 //! Rules for operators that read or change shapes. None of them emits an instruction.
 
-use super::call::{broadcast_batch, stretch};
-use super::{Call, Lowered};
-use crate::columnar::symbol::BatchAxis;
-use crate::columnar::{Builder, Term};
+use super::{
+    Call, Lowered,
+    call::{broadcast_batch, stretch},
+};
+use crate::columnar::{Builder, Term, symbol::BatchAxis};
 
 pub(crate) fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;

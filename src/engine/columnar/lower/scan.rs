@@ -1,10 +1,12 @@
 //! `Scan` is unrolled: its body is lowered once for each slice.
 
 use super::{Lowering, result};
-use crate::columnar::Builder;
-use crate::columnar::symbol::{Content, Symbol};
 use crate::{
     Tensor,
+    columnar::{
+        Builder,
+        symbol::{Content, Symbol},
+    },
     operators::Spec,
     plan,
     tensor::{Element, each_data},

@@ -8,6 +8,7 @@ mod math;
 
 use std::sync::Arc;
 
+use Primitive::{Bool, Float, Int};
 use burn_backend::{
     Backend, BoolDType, BoolStore, DType as BurnType, IntDType, Shape, Slice, TensorData,
     get_or_init_device_settings, read_sync,
@@ -15,7 +16,6 @@ use burn_backend::{
 
 use super::{AlongAxis, Binary, Device, Handle, Layer, Movement, Unary, Update};
 use crate::{DType, Data, plan::Reason};
-use Primitive::{Bool, Float, Int};
 
 /// A device of backend `B`.
 pub(super) struct Burn<B: Backend> {

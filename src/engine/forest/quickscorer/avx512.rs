@@ -4,9 +4,13 @@ use std::arch::x86_64::{__m512, __m512i, _CMP_NLE_UQ};
 
 use pulp::{NullaryFnOnce, Simd, cast, x86::V4};
 
-use super::super::layout::{Cell, Index, index};
-use super::super::scalar::Scalar;
-use super::{Half, LEAVES, ROWS, SmallTree};
+use super::{
+    super::{
+        layout::{Cell, Index, index},
+        scalar::Scalar,
+    },
+    Half, LEAVES, ROWS, SmallTree,
+};
 
 /// The number of vectors that hold all rows.
 const REGISTERS: usize = ROWS / 16;

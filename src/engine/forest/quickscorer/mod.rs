@@ -9,8 +9,10 @@
 
 #![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "AVX-512 exists only on x86-64"))]
 
-use super::layout::{Cell, Index};
-use super::scalar::Scalar;
+use super::{
+    layout::{Cell, Index},
+    scalar::Scalar,
+};
 
 #[cfg(target_arch = "x86_64")]
 mod avx512;

@@ -1,8 +1,10 @@
 //! Dictionary encoding of tokens: a Tokenizer that only feeds a TfIdfVectorizer outputs token IDs instead of
 //! strings.
 
-use super::super::{Attribute, Graph, OpName, Type};
-use super::dense::Readers;
+use super::{
+    super::{Attribute, Graph, OpName, Type},
+    dense::Readers,
+};
 use crate::{DType, dictionary::Dictionary, operators::TOKEN_NUMBERS};
 
 pub(super) fn encode(graph: &mut Graph) {

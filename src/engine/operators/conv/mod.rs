@@ -26,12 +26,8 @@ mod tiled;
 pub(super) mod transpose;
 mod unfold;
 
-pub(super) use {
-    direct::convolve,
-    filters::{Filters, packed_bytes},
-    shapes::{Shapes, groups},
-};
-pub(crate) use {
-    filters::packs,
-    tiled::{takes_blocks, tiles},
-};
+pub(super) use direct::convolve;
+pub(crate) use filters::packs;
+pub(super) use filters::{Filters, packed_bytes};
+pub(super) use shapes::{Shapes, groups};
+pub(crate) use tiled::{takes_blocks, tiles};

@@ -3,6 +3,9 @@
 mod contract;
 mod equation;
 
+use contract::{Labelled, Remaining};
+use equation::Equation;
+
 use super::{
     super::{
         DType, Limits, Tensor, TensorView, budget,
@@ -13,8 +16,6 @@ use super::{
     cast::convert,
     number::Number,
 };
-use contract::{Labelled, Remaining};
-use equation::Equation;
 
 fn equation(spec: &Spec<'_>) -> Result<Equation, Refusal> {
     Equation::parse(spec.text("equation", "")?, spec.inputs()).map_err(Refusal::invalid)

@@ -5,8 +5,10 @@ use std::f64::consts::{FRAC_1_PI, FRAC_1_SQRT_2, LOG2_E};
 
 use pulp::{Simd, WithSimd};
 
-use crate::operators::panel::{Packed, each};
-use crate::simd::{dispatch_interleaved, map_registers, vectorized};
+use crate::{
+    operators::panel::{Packed, each},
+    simd::{dispatch_interleaved, map_registers, vectorized},
+};
 
 /// Adding this rounds to an integer, which is then in the low bits.
 pub(super) const ROUNDER: f64 = 6_755_399_441_055_744.0;

@@ -4,6 +4,7 @@
 
 use std::{fmt::Display, io::Cursor};
 
+use embergrid_types::count;
 use png::{BitDepth, ColorType, Transformations};
 use zune_jpeg::{
     JpegDecoder,
@@ -15,7 +16,6 @@ use crate::{
     plan::Reason,
     processing::{MAX_PIXELS, MAX_SIDE},
 };
-use embergrid_types::count;
 
 /// The work of decoding a pixel, and that of each further scan of a JPEG over it.
 const PIXEL_WORK: usize = 16;

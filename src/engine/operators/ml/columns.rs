@@ -1,8 +1,10 @@
 //! ArrayFeatureExtractor and FeatureVectorizer: select and concatenate columns.
 
 use super::{
-    super::super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
-    super::broadcast::elements,
+    super::{
+        super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
+        broadcast::elements,
+    },
     Refusal, Spec, axis, cast, matrix, pick,
 };
 use crate::columnar::{Builder, Call, Lowered, Precision};

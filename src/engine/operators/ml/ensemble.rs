@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use embergrid_types::cold_sort_by_key;
+
 use super::{
     super::super::{
         Data,
@@ -9,7 +11,6 @@ use super::{
     },
     Refusal, Spec,
 };
-use embergrid_types::cold_sort_by_key;
 
 /// An ensemble as the attributes describe it, before the number of targets is set.
 pub(super) struct Stated {

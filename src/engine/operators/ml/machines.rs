@@ -5,11 +5,13 @@ use std::ops::Range;
 use smallvec::smallvec;
 
 use super::{
-    super::super::{
-        DType, Tensor, TensorView, budget,
-        plan::{Kernel, Reason},
+    super::{
+        super::{
+            DType, Tensor, TensorView, budget,
+            plan::{Kernel, Reason},
+        },
+        broadcast::elements,
     },
-    super::broadcast::elements,
     Refusal, Spec, cast,
     classes::classes,
     coupling::{self, Numbers, Platt, couple},

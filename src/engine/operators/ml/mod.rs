@@ -15,11 +15,11 @@ pub(super) mod scale;
 mod similarity;
 pub(super) mod trees;
 
+pub(crate) use lookup::float_key;
+
 use super::{
     super::DType, Refusal, Spec, axis, cast, elementary::probabilities, pick::pick, softmax::softmax_f32,
 };
-
-pub(crate) use lookup::float_key;
 
 /// Returns the rows and columns of a matrix. A 1-D tensor is one row.
 fn matrix(shape: &[usize]) -> Result<(usize, usize), super::super::plan::Reason> {

@@ -1,8 +1,10 @@
 //! The `post_transform` that classifiers and regressors apply to their scores.
 
 use super::{Refusal, Spec, probabilities, softmax_f32};
-use crate::columnar::{Builder, Lines, Precision, Term};
-use crate::operators::unary::on_copy;
+use crate::{
+    columnar::{Builder, Lines, Precision, Term},
+    operators::unary::on_copy,
+};
 
 /// The attribute `post_transform`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

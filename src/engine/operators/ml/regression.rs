@@ -5,11 +5,13 @@ use pulp::{Arch, Simd, WithSimd, bytemuck};
 use smallvec::smallvec;
 
 use super::{
-    super::super::{
-        DType, Labels, Tensor, TensorView, budget,
-        plan::{Kernel, Reason},
+    super::{
+        super::{
+            DType, Labels, Tensor, TensorView, budget,
+            plan::{Kernel, Reason},
+        },
+        broadcast::elements,
     },
-    super::broadcast::elements,
     Refusal, Spec, cast,
     classes::{classes, greatest},
     matrix, numbers,

@@ -7,8 +7,10 @@ use super::{
     },
     Refusal, Spec, cast, matrix,
 };
-use crate::columnar::{Binary, Builder, Call, Lines, Lowered, Precision, Reduction, Term, constants};
-use crate::operators::norm::sum;
+use crate::{
+    columnar::{Binary, Builder, Call, Lines, Lowered, Precision, Reduction, Term, constants},
+    operators::norm::sum,
+};
 
 pub(in crate::operators) fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {

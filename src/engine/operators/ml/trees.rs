@@ -5,12 +5,14 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::{
-    super::super::{
-        DType, Data, Labels, Tensor, TensorView,
-        forest::{Ensemble, Forest},
-        plan::{Kernel, Reason},
+    super::{
+        super::{
+            DType, Data, Labels, Tensor, TensorView,
+            forest::{Ensemble, Forest},
+            plan::{Kernel, Reason},
+        },
+        trees::{ask, compile},
     },
-    super::trees::{ask, compile},
     Refusal, Spec, arrays, cast,
     classes::{classes, greatest},
     ensemble::stated,

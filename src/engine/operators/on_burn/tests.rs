@@ -1,5 +1,7 @@
 //! Every burn kernel of the table against its native kernel, for every element type, on extreme values too.
 
+use prost::Message;
+
 use crate::{
     Backend, DType, Data, Format, Limits, Model, Options, RanOn, Tensor,
     golden::{Tolerance, compare},
@@ -10,7 +12,6 @@ use crate::{
     },
     operators::{of_f64, table},
 };
-use prost::Message;
 
 /// An input of a case.
 #[derive(Clone)]

@@ -10,10 +10,10 @@ mod packed;
 use std::{marker::PhantomData, sync::Arc};
 
 use aligned_vec::{AVec, CACHELINE_ALIGN};
+pub(crate) use packed::Packed;
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 
 use crate::{budget, plan::Reason, prefetch::Prefetch};
-pub(crate) use packed::Packed;
 
 /// The largest number of lanes in a vector.
 pub(super) const MAX_LANES: usize = 16;

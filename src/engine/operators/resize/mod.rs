@@ -5,6 +5,10 @@ mod coordinates;
 mod size;
 mod taps;
 
+use coordinates::Coordinates;
+use size::{Length, Policy, Sizes};
+use taps::{Filter, Nearest, Resampled};
+
 use super::{
     super::{
         DType, Data, Limits, Tensor, TensorView,
@@ -17,9 +21,6 @@ use super::{
     cast::{of_f64, to_f64},
     pick::{around, pick_along, shrinking_first},
 };
-use coordinates::Coordinates;
-use size::{Length, Policy, Sizes};
-use taps::{Filter, Nearest, Resampled};
 
 /// The interpolation mode.
 #[derive(Clone, Copy, Debug, PartialEq)]

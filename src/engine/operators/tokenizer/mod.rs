@@ -11,6 +11,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+use embergrid_types::count;
 use smallvec::smallvec;
 use tokenizers::{EncodeOptions, Encoding, Inputs, Tokenizer, TruncationParams};
 
@@ -21,7 +22,6 @@ use crate::{
     plan::{Kernel, Reason},
     processing::MAX_TOKENS,
 };
-use embergrid_types::count;
 
 /// The library's tables, as a multiple of the file's size.
 const TABLE_COPIES: usize = 4;

@@ -3,20 +3,20 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use embergrid_api::resource::Json;
+use embergrid_catalog::{Catalog, Job, JobTask};
+use embergrid_core::{
+    comparison::{Backtest, Point, Summary},
+    query::ScanCursor,
+    store::{Record, TableReader},
+};
+use embergrid_types::{Error, JobId, Key, PartitionId, Result, RowVersion};
 use serde::{Deserialize, Serialize};
 
 use super::batch::{BatchSize, compare, measured};
 use crate::{
     runtime::{Grid, job::JobCall},
     scoring::Models,
-};
-use embergrid_api::resource::Json;
-use embergrid_base::types::{Error, JobId, Key, PartitionId, Result, RowVersion};
-use embergrid_core::{
-    catalog::{Catalog, Job, JobTask},
-    comparison::{Backtest, Point, Summary},
-    query::ScanCursor,
-    store::{Record, TableReader},
 };
 
 /// The CPU time that a batch should take, because the pool cannot preempt it.

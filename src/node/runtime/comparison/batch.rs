@@ -2,17 +2,16 @@
 
 use std::{borrow::Cow, time::Duration};
 
-use crate::{
-    runtime::clock::thread_cpu_time,
-    scoring::{Models, score_rows},
-};
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, KeyRef, Result},
-};
+use embergrid_base::row::RowRef;
 use embergrid_core::{
     binding::Scores,
     comparison::{Case, Contender, Evaluated, Pairing, Summary},
+};
+use embergrid_types::{Error, KeyRef, Result};
+
+use crate::{
+    runtime::clock::thread_cpu_time,
+    scoring::{Models, score_rows},
 };
 
 const MAX_ROWS: u128 = 256;

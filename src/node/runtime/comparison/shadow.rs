@@ -7,17 +7,17 @@
 use std::{collections::BTreeMap, mem, sync::Arc};
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
-
-use super::batch::{BatchSize, compare, measured};
-use crate::runtime::{Grid, shared::Shared, throttled::Throttled};
-use embergrid_base::types::{MapId, Result};
+use embergrid_catalog::GuardCounts;
 use embergrid_core::{
-    catalog::GuardCounts,
     comparison::{Case, Pairing, Summary, Timeline, Traffic},
     partition::{MapView, Served, View},
     store::Record,
 };
+use embergrid_types::{MapId, Result};
+use parking_lot::Mutex;
+
+use super::batch::{BatchSize, compare, measured};
+use crate::runtime::{Grid, shared::Shared, throttled::Throttled};
 
 /// The share of one core for all shadows of a node.
 const CORE_PERCENT: u32 = 10;
@@ -228,8 +228,9 @@ impl Grid {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Key;
+
     use super::*;
-    use embergrid_base::types::Key;
 
     #[test]
     fn a_full_backlog_samples_all_of_a_burst() {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 
 /// The maximum number of files of one model.
 const MAX_FILES: usize = 1_024;

@@ -19,6 +19,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_catalog::{Command, LoadKey, ModelVersion, UserId};
+use embergrid_control::try_blocking;
+use embergrid_core::binding::mixed_vectors;
+use embergrid_types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
 use tokio::task::JoinSet;
 
 pub use self::files::IncomingFiles;
@@ -29,12 +33,6 @@ use super::{
     memory::{check_memory_to_keep, check_memory_to_load},
 };
 use crate::scoring::options_for;
-use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
-use embergrid_control::try_blocking;
-use embergrid_core::{
-    binding::mixed_vectors,
-    catalog::{Command, LoadKey, ModelVersion, UserId},
-};
 
 /// The timeout for notifying another node that a deploy has finished.
 const SETTLE_WITHIN: Duration = Duration::from_secs(10);

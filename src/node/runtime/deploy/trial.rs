@@ -1,17 +1,17 @@
 //! The checks that a model must pass on every node before it is added to the catalog.
 
 use bytes::Bytes;
+use embergrid_catalog::{BackendKind, Manifest, ModelVersion};
+use embergrid_engine::{
+    self, Format, Limits, Model,
+    golden::{Sample, Tolerance, verify},
+};
+use embergrid_types::{Digest, Error, Result};
 
 use super::Package;
 use crate::{
     runtime::Clock,
     scoring::{Loaded, Signature, format_of, isolate_rows, kind_of, options_for, rewrite},
-};
-use embergrid_base::types::{Digest, Error, Result};
-use embergrid_core::catalog::{self, BackendKind, Manifest, ModelVersion};
-use embergrid_engine::{
-    self, Format, Limits, Model,
-    golden::{Sample, Tolerance, verify},
 };
 
 /// A model that passed every check.
@@ -47,7 +47,7 @@ fn uploaded<'p>(package: &'p Package, what: &str, path: &str) -> Result<&'p Byte
 /// serving thread.
 pub(super) fn prepare(
     package: &Package,
-    known: &catalog::Model,
+    known: &embergrid_catalog::Model,
     options: &embergrid_engine::Options,
     clock: Clock,
 ) -> Result<Prepared> {
@@ -99,7 +99,7 @@ pub(super) fn manifest(package: &Package) -> Result<Option<Manifest>> {
 pub(super) fn backend(
     package: &Package,
     manifest: Option<&Manifest>,
-    known: &catalog::Model,
+    known: &embergrid_catalog::Model,
 ) -> Option<BackendKind> {
     match manifest {
         Some(manifest) => manifest.backend,

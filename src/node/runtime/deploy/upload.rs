@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use embergrid_catalog::ModelVersion;
+use embergrid_net::{Call, Lane, Net, Peer, Raw};
+use embergrid_types::{CatalogVersion, Error, NodeId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{DeployId, Package, uploads::Bounds};
 use crate::runtime::grid::Grid;
-use embergrid_base::types::{CatalogVersion, Error, NodeId, Result};
-use embergrid_core::catalog::ModelVersion;
-use embergrid_net::{Call, Lane, Net, Peer, Raw};
 
 /// The maximum size of one part of a file.
 pub(super) const PART_BYTES: usize = 8 << 20;

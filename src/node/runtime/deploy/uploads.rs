@@ -6,6 +6,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_catalog::{LoadKey, supervisor::MemoryOwner};
+use embergrid_net::Raw;
+use embergrid_types::{Error, NodeId, Result};
 use parking_lot::Mutex;
 
 use super::{
@@ -13,10 +16,7 @@ use super::{
     files::IncomingFiles,
     upload::{PART_BYTES, PART_WITHIN, Part},
 };
-use crate::budget::{Budget, Owner, Reservation, Tenant};
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::LoadKey;
-use embergrid_net::Raw;
+use crate::budget::{Budget, Reservation, Tenant};
 
 /// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
@@ -65,7 +65,7 @@ impl Upload {
             return Err(Error::conflict("a part of the upload is missing").hint("deploy again"));
         }
         self.share
-            .get_or_insert_with(|| bounds.budget.reservation(Owner::Requests, Tenant::ANONYMOUS))
+            .get_or_insert_with(|| bounds.budget.reservation(MemoryOwner::Requests, Tenant::ANONYMOUS))
             .take(bytes.len())?;
         self.since_us = now_us;
         files.append(path, &bytes)
@@ -139,8 +139,9 @@ fn open(uploads: &mut HashMap<NodeId, Upload>, deploy: DeployId) -> Result<&mut 
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{Class, Digest, Incarnation};
+
     use super::*;
-    use embergrid_base::types::{Class, Digest, Incarnation};
 
     fn deploy(number: u64) -> DeployId {
         DeployId { node: NodeId(1), incarnation: Incarnation(1), number }
@@ -223,15 +224,21 @@ mod tests {
         let bounds = Bounds { most_bytes: 9, budget: &budget };
         let abandoned_us = ABANDONED_AFTER.as_micros() as u64;
         uploads.take(deploy(1), part("a", 0, b"123"), &bounds, 7).unwrap();
-        assert_eq!(budget.check(Owner::Requests, Tenant::ANONYMOUS, 1).unwrap_err().class, Class::Overloaded);
+        assert_eq!(
+            budget.check(MemoryOwner::Requests, Tenant::ANONYMOUS, 1).unwrap_err().class,
+            Class::Overloaded
+        );
         assert!(!uploads.expire(abandoned_us + 7, |_| true));
         assert!(uploads.expire(abandoned_us + 8, |_| true));
         uploads.take(deploy(2), part("a", 0, b"123"), &bounds, 7).unwrap();
         // Its files are loaded, which takes as long as it takes.
         uploads.files(deploy(2)).unwrap();
         assert!(!uploads.expire(u64::MAX, |_| true));
-        assert_eq!(budget.check(Owner::Requests, Tenant::ANONYMOUS, 1).unwrap_err().class, Class::Overloaded);
+        assert_eq!(
+            budget.check(MemoryOwner::Requests, Tenant::ANONYMOUS, 1).unwrap_err().class,
+            Class::Overloaded
+        );
         assert!(uploads.expire(8, |deploy| deploy.number != 2));
-        budget.check(Owner::Requests, Tenant::ANONYMOUS, 3).unwrap();
+        budget.check(MemoryOwner::Requests, Tenant::ANONYMOUS, 3).unwrap();
     }
 }

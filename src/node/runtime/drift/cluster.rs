@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use embergrid_api::report::drift::DriftReport;
+use embergrid_control::try_blocking;
+use embergrid_net::{Call, Lane, Net};
+use embergrid_types::{Digest, MapId, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -10,10 +14,6 @@ use super::{
     subject::Observed,
 };
 use crate::runtime::grid::Grid;
-use embergrid_api::report::drift::DriftReport;
-use embergrid_base::types::{Digest, MapId, Result};
-use embergrid_control::try_blocking;
-use embergrid_net::{Call, Lane, Net};
 
 /// The timeout for another node.
 const TIMEOUT: Duration = Duration::from_secs(3);

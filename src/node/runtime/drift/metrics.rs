@@ -3,10 +3,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::runtime::grid::Grid;
 use embergrid_api::report::drift::{ShareDrift, VariableKind};
 use embergrid_core::drift::label_of;
 use embergrid_net::telemetry::DriftSample;
+
+use crate::runtime::grid::Grid;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

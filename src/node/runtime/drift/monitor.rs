@@ -14,19 +14,17 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use parking_lot::{Mutex, MutexGuard};
-
-use super::DriftSubject;
-use crate::{runtime::shared::Shared, scoring::Models};
-use embergrid_base::{
-    row::RowRef,
-    types::{BindingId, Class, Digest, Result},
-};
+use embergrid_base::row::RowRef;
 use embergrid_core::{
     binding::{Compiled, Observation, Scores},
     drift::{DriftTraffic, Reservoir, Windows},
     partition::ScoreTask,
 };
+use embergrid_types::{BindingId, Class, Digest, Result};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::DriftSubject;
+use crate::{runtime::shared::Shared, scoring::Models};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The most rows of one monitor that are binned in a period.

@@ -10,17 +10,15 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
-
-use super::DriftSubject;
-use embergrid_base::{
-    row::RowRef,
-    types::{BindingId, MapId, Timestamp},
-};
+use embergrid_base::row::RowRef;
 use embergrid_core::{
     drift::{MIN_ROWS, SharePlan, ShareTraffic, ShareWindows},
     partition::{Decided, NewLabel, ScoreTask},
 };
+use embergrid_types::{BindingId, MapId, Timestamp};
+use parking_lot::Mutex;
+
+use super::DriftSubject;
 
 /// A monitor for each binding that has rules or labels.
 #[derive(Default)]

@@ -5,6 +5,16 @@
 
 use std::sync::Arc;
 
+use embergrid_api::report::drift::{DriftReference, DriftReport};
+use embergrid_base::row::RowRef;
+use embergrid_catalog::{Command, VersionReference};
+use embergrid_control::try_blocking;
+use embergrid_core::{
+    binding::Compiled,
+    drift::{MIN_ROWS, Reference, ShareTraffic, StoredShares},
+    store::Record,
+};
+use embergrid_types::{Error, Key, Result};
 use futures_util::{TryStreamExt, stream::BoxStream};
 use tokio::sync::OwnedMutexGuard;
 
@@ -12,18 +22,6 @@ use super::{DriftSubject, subject::Observed};
 use crate::runtime::{
     grid::Grid,
     reference::{RowSample, Scored},
-};
-use embergrid_api::report::drift::{DriftReference, DriftReport};
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, Key, Result},
-};
-use embergrid_control::try_blocking;
-use embergrid_core::{
-    binding::Compiled,
-    catalog::{Command, VersionReference},
-    drift::{MIN_ROWS, Reference, ShareTraffic, StoredShares},
-    store::Record,
 };
 
 type Pages = BoxStream<'static, Result<Vec<Record>>>;

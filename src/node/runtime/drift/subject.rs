@@ -2,21 +2,19 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_api::report::drift::{DriftReport, VariableDrift, VariableKind};
+use embergrid_base::row::Schema;
+use embergrid_catalog::{Catalog, ShareCounts};
+use embergrid_core::{
+    binding::Compiled,
+    drift::{DriftBaseline, DriftTraffic, MIN_ROWS, SharePlan, ShareTraffic},
+    partition::{MapView, View},
+};
+use embergrid_definitions::expr::Periodicity;
+use embergrid_types::{Digest, Error, MapId, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::scoring::Models;
-use embergrid_api::report::drift::{DriftReport, VariableDrift, VariableKind};
-use embergrid_base::{
-    row::Schema,
-    types::{Digest, Error, MapId, Result},
-};
-use embergrid_core::{
-    binding::Compiled,
-    catalog::{Catalog, ShareCounts},
-    drift::{DriftBaseline, DriftTraffic, MIN_ROWS, SharePlan, ShareTraffic},
-    expr::Periodicity,
-    partition::{MapView, View},
-};
 
 /// The stable revision or the candidate of a binding.
 #[derive(Clone, Debug)]

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
-use crate::runtime::shared::Shared;
-use embergrid_base::types::PartitionId;
 use embergrid_core::{partition::ProcessorTask, worker::Input};
+use embergrid_types::PartitionId;
+
+use crate::runtime::shared::Shared;
 
 /// The time that one tick spends in processors, in microseconds. Further calls wait for the next tick.
 const TICK_US: u64 = 500;

@@ -6,6 +6,16 @@ mod scores;
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
+use embergrid_core::{
+    fan_in,
+    feed::SubscriberId,
+    partition::{Account, PrefetchStep, Served, Snapshot, Ticket},
+    storage::Journal,
+    store::PREFETCH_BATCH,
+    worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
+};
+use embergrid_net::Lane;
+use embergrid_types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
 use tokio::sync::oneshot;
 
 use self::invocations::Invocations;
@@ -18,16 +28,6 @@ use super::{
     replies::Deliveries,
     shared::Shared,
 };
-use embergrid_base::types::{CatalogVersion, Error, MapId, Now, PartitionId, Timestamp};
-use embergrid_core::{
-    fan_in,
-    feed::SubscriberId,
-    partition::{Account, PrefetchStep, Served, Ticket},
-    store::PREFETCH_BATCH,
-    worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
-};
-use embergrid_core::{partition::Snapshot, storage::Journal};
-use embergrid_net::Lane;
 
 /// A message for a worker.
 #[derive(Debug)]

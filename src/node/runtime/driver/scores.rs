@@ -4,15 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{Driver, Message, Tag, request_queue::RequestQueue};
-use crate::{
-    runtime::{drift::Drawn, shared::Shared},
-    scoring::{Batch, Loaded},
-};
-use embergrid_base::{
-    row::RowRef,
-    types::{Error, Now, PartitionId, Result},
-};
+use embergrid_base::row::RowRef;
 use embergrid_core::{
     binding::{Compiled, Scores},
     partition::{PrefetchStep, ScoreTask},
@@ -20,6 +12,13 @@ use embergrid_core::{
     worker::{Input, Worker},
 };
 use embergrid_engine::Backend;
+use embergrid_types::{Error, Now, PartitionId, Result};
+
+use super::{Driver, Message, Tag, request_queue::RequestQueue};
+use crate::{
+    runtime::{drift::Drawn, shared::Shared},
+    scoring::{Batch, Loaded},
+};
 
 /// The expected duration of a full batch, in microseconds. [`Loaded::rows_within`] extends it for a slower
 /// model.

@@ -2,6 +2,14 @@
 
 use std::{collections::BTreeMap, mem};
 
+use embergrid_api::{report::comparison::Comparison, resource::Json};
+use embergrid_catalog::{JobPart, MAX_BACKTEST_BYTES};
+use embergrid_control::try_blocking;
+use embergrid_core::{
+    comparison::{MAX_SAMPLE_ROWS, Point},
+    job::Pass,
+};
+use embergrid_types::{Class, Error, JobId, PartitionId, Result, RowVersion};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -13,14 +21,6 @@ use super::{
 use crate::runtime::{
     Grid,
     comparison::{Source, TestPage, compile_backtest},
-};
-use embergrid_api::{report::comparison::Comparison, resource::Json};
-use embergrid_base::types::{Class, Error, JobId, PartitionId, Result, RowVersion};
-use embergrid_control::try_blocking;
-use embergrid_core::{
-    catalog::{JobPart, MAX_BACKTEST_BYTES},
-    comparison::{MAX_SAMPLE_ROWS, Point},
-    job::Pass,
 };
 
 const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an erasure: run the backtest again";

@@ -6,14 +6,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_catalog::Catalog;
+use embergrid_core::comparison::{Sample, Summary};
+use embergrid_types::{JobId, Key, PartitionId, RowVersion};
 use parking_lot::Mutex;
 
 use crate::runtime::comparison::{Page, Source};
-use embergrid_base::types::{JobId, Key, PartitionId, RowVersion};
-use embergrid_core::{
-    catalog::Catalog,
-    comparison::{Sample, Summary},
-};
 
 /// The sums of unfinished backtests.
 #[derive(Default)]

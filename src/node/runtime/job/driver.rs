@@ -8,6 +8,10 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{Catalog, Job, JobChange};
+use embergrid_core::job::{Host, Pass};
+use embergrid_types::{Error, JobId, PartitionId, Result};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::{
     runtime::Handle,
@@ -17,11 +21,6 @@ use tokio::{
 
 use super::{backtest_sums::BacktestSums, host::NodeHost};
 use crate::runtime::Grid;
-use embergrid_base::types::{Error, JobId, PartitionId, Result};
-use embergrid_core::{
-    catalog::{Catalog, Job, JobChange, JobState},
-    job::{Host, Pass},
-};
 
 /// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small
 /// enough not to delay concurrent writes.

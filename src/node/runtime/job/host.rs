@@ -2,6 +2,14 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Command, Job, JobChange, JobPart};
+use embergrid_core::{
+    binding::{Compiled, Scores},
+    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
+    partition::{Barrier, JobWork, MapView, WorkReply},
+    store::{Reader, Record},
+};
+use embergrid_types::{Backoff, CatalogVersion, Error, MapId, Now, PartitionId, Result};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
@@ -9,14 +17,6 @@ use super::{backtest, backtest_sums::BacktestSums, remote};
 use crate::{
     runtime::{Grid, purge::PurgeCause},
     scoring::Batch,
-};
-use embergrid_base::types::{Backoff, CatalogVersion, Error, MapId, Now, PartitionId, Result};
-use embergrid_core::{
-    binding::{Compiled, Scores},
-    catalog::{Command, Job, JobChange, JobPart},
-    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
-    partition::{Barrier, JobWork, MapView, WorkReply},
-    store::{Reader, Record},
 };
 
 /// The time for which the scoring of a batch may occupy a thread, in microseconds.

@@ -8,16 +8,16 @@ mod remote;
 mod schedule;
 
 pub(super) use driver::run;
+use embergrid_catalog::{Command, JobChange, JobTally};
+use embergrid_core::{
+    partition::{Barrier, JobPosition, JobWork, WorkReply},
+    store::Reader,
+};
+use embergrid_types::{Error, JobId, MapId, PartitionId, Result};
 pub(super) use remote::{JobCall, answer};
 pub(super) use schedule::start_scheduled;
 
 use super::{Grid, shared::Shared};
-use embergrid_base::types::{Error, JobId, MapId, PartitionId, Result};
-use embergrid_core::{
-    catalog::{Command, JobChange, JobTally},
-    partition::{Barrier, JobPosition, JobWork, WorkReply},
-    store::Reader,
-};
 
 impl Grid {
     /// Changes a job in the catalog.

@@ -3,14 +3,7 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use super::unknown_map;
-use crate::runtime::{Grid, comparison::TestPage};
-use embergrid_base::{
-    row::{Editor, RowRef},
-    types::{MapId, PartitionId, Result},
-};
+use embergrid_base::row::{Editor, RowRef};
 use embergrid_core::{
     job::{EventPage, EventQuery, WantedRow},
     partition::{Barrier, JobWork, WorkReply},
@@ -18,6 +11,11 @@ use embergrid_core::{
     worker::Primaries,
 };
 use embergrid_net::{Call, Lane, Net};
+use embergrid_types::{MapId, PartitionId, Result};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::unknown_map;
+use crate::runtime::{Grid, comparison::TestPage};
 
 /// The timeout of one call. Its work has low priority at the other node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use embergrid_catalog::Command;
 use tokio::time::sleep;
 
 use crate::runtime::Grid;
-use embergrid_core::catalog::Command;
 
 /// The interval at which the schedules are checked.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
 //! The memory that definitions take on each node.
 
+use embergrid_catalog::Catalog;
+use embergrid_definitions::expr::compiled_definition_bytes;
+use embergrid_types::codec;
 use serde::Serialize;
 use serde_json::Value;
-
-use embergrid_base::types::codec;
-use embergrid_core::{catalog::Catalog, expr::compiled_definition_bytes};
 
 /// The memory of a map without rows, in one partition.
 const TABLE_BYTES: usize = 700;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::budget::{Budget, Owner, Reservation};
-use embergrid_base::types::KeyUser;
+use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_core::{partition::KeyLimit, worker::Worker};
+use embergrid_types::KeyUser;
+
+use crate::budget::{Budget, Reservation};
 
 /// Keys are counted in steps of this size, so that few ticks lock the budget.
 const STEP_BYTES: u64 = 16 << 10;
@@ -29,7 +31,7 @@ impl KeyMemory {
         let by_user = worker.key_bytes_by_user();
         self.reservations.retain(|user, _| by_user.contains_key(user));
         for (user, bytes) in by_user {
-            let empty = || budget.reservation(Owner::IdempotencyKeys, user.into());
+            let empty = || budget.reservation(MemoryOwner::IdempotencyKeys, user.into());
             self.reservations.entry(user).or_insert_with(empty).set(bytes);
         }
     }

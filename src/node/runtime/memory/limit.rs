@@ -2,10 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
-use serde::{Deserialize, Serialize};
-
-use embergrid_base::{row::size, types::Error};
+use embergrid_base::row::size;
 use embergrid_net::telemetry::available_bytes;
+use embergrid_types::Error;
+use serde::{Deserialize, Serialize};
 
 /// The amount of memory that a node may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,18 +8,15 @@ mod models;
 use std::sync::atomic::Ordering;
 
 pub use definitions::definition_bytes;
+use embergrid_catalog::supervisor::{BytesByOwner, MemoryOwner, MemoryUse};
+use embergrid_core::worker::{MemoryGauge, Sample};
+use embergrid_net::telemetry::resident_bytes;
+use embergrid_types::{Error, ErrorDetail};
 pub(super) use keys::KeyMemory;
 pub use limit::MemoryLimit;
 pub(super) use models::{check_memory_to_keep, check_memory_to_load, model_limits, report_models};
 
 use super::shared::Shared;
-use crate::budget::Owner;
-use embergrid_base::types::{Error, ErrorDetail};
-use embergrid_core::{
-    catalog::supervisor::{BytesByOwner, MemoryUse},
-    worker::{MemoryGauge, Sample},
-};
-use embergrid_net::telemetry::resident_bytes;
 
 /// Measures memory for as long as the node runs.
 pub(super) struct MemoryWatch {
@@ -78,9 +75,10 @@ impl MemoryWatch {
 /// Passes a measurement to the budget, and exports its owners. `rows` includes the idempotency keys.
 fn reconcile(shared: &Shared, rows: u64, used: u64) -> BytesByOwner {
     let budget = &shared.budget;
-    budget.report(Owner::Rows, (rows as usize).saturating_sub(budget.held(Owner::IdempotencyKeys)));
+    budget
+        .report(MemoryOwner::Rows, (rows as usize).saturating_sub(budget.held(MemoryOwner::IdempotencyKeys)));
     budget.report_evictable(cached_bytes(shared) as usize);
-    budget.report(Owner::Events, shared.subscribers.queued_bytes());
+    budget.report(MemoryOwner::Events, shared.subscribers.queued_bytes());
     let owners = budget.reconcile(used as usize);
     owners.iter().for_each(|(owner, bytes)| shared.metrics.memory_of(owner.name(), bytes));
     owners

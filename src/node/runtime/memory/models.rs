@@ -1,13 +1,14 @@
 //! The share of the memory limit for loading and running models.
 
-use super::within;
-use crate::{
-    budget::{Owner, Tenant},
-    runtime::Grid,
+use embergrid_catalog::{
+    ModelVersion,
+    supervisor::{MemoryOwner, MemoryUse},
 };
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{ModelVersion, supervisor::MemoryUse};
 use embergrid_engine::{Limits, Model};
+use embergrid_types::{Error, Result};
+
+use super::within;
+use crate::{budget::Tenant, runtime::Grid};
 
 /// Large runs and loads together may take 1/4 of the limit.
 const LARGE_PART: u64 = 4;
@@ -32,7 +33,7 @@ pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threa
 
 /// Tells the budget the size of the loaded models.
 pub(in crate::runtime) fn report_models(grid: &Grid) {
-    grid.budget().report(Owner::Models, LOADED_COPIES * grid.inner.shared.models.size());
+    grid.budget().report(MemoryOwner::Models, LOADED_COPIES * grid.inner.shared.models.size());
 }
 
 /// Rejects a model that the node lacks the memory to load.
@@ -50,7 +51,7 @@ pub(in crate::runtime) fn check_memory_to_keep(
         return Ok(());
     }
     report_models(grid);
-    grid.budget().check(Owner::Models, Tenant::ANONYMOUS, LOADED_COPIES * model.size())
+    grid.budget().check(MemoryOwner::Models, Tenant::ANONYMOUS, LOADED_COPIES * model.size())
 }
 
 fn check_load(memory: MemoryUse, file_bytes: u64) -> Result<()> {

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Action, Catalog, Invocation, ProcessorVersion, UserId, supervisor::MemoryOwner};
+use embergrid_core::{
+    binding::ScoreValue,
+    partition::{ProcessorOutput, ProcessorTask, Ticket},
+    worker::Input,
+};
+use embergrid_types::{Class, Error, PartitionId, Result, unversioned};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
@@ -12,16 +19,9 @@ use super::{
     instances::{InstancePool, Slot},
 };
 use crate::{
-    budget::{Owner, Tenant},
+    budget::Tenant,
     runtime::{Grid, driver::Message, threads::outcome},
     sandbox::{Call, Instance, Module, ScoreRequest, Step},
-};
-use embergrid_base::types::{Class, Error, PartitionId, Result, unversioned};
-use embergrid_core::{
-    binding::ScoreValue,
-    catalog::{Action, Catalog, Invocation, ProcessorVersion, UserId},
-    partition::{ProcessorOutput, ProcessorTask, Ticket},
-    worker::Input,
 };
 
 /// The fuel of a slice on the processors' own threads.
@@ -106,7 +106,7 @@ impl Grid {
         let shared = self.inner.shared.clone();
         let instantiate = move || {
             shared.processors.instances.reclaim();
-            module.instantiate(shared.budget.reservation(Owner::Processors, pool))
+            module.instantiate(shared.budget.reservation(MemoryOwner::Processors, pool))
         };
         self.on_processor_thread(instantiate).await?
     }

@@ -10,18 +10,16 @@ use std::{
     time::Duration,
 };
 
+use embergrid_catalog::{UserId, supervisor::MemoryOwner};
+use embergrid_core::partition::{ProcessorOutput, ProcessorTask, View};
+use embergrid_types::{Class, Digest, Error, MapId, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
-    budget::{Budget, Owner, Tenant},
+    budget::{Budget, Tenant},
     runtime::start::cores,
     sandbox::Instance,
-};
-use embergrid_base::types::{Class, Digest, Error, MapId, Result};
-use embergrid_core::{
-    catalog::UserId,
-    partition::{ProcessorOutput, ProcessorTask, View},
 };
 
 /// The concurrent calls of one pool, unless the node has more cores.
@@ -63,7 +61,7 @@ pub(super) struct Slot {
 
 impl InstancePools {
     pub(super) fn new(budget: Budget) -> Self {
-        let slots = cores().max(MIN_SLOTS).min(budget.ceiling(Owner::Processors) / 2 / SLOT_BYTES);
+        let slots = cores().max(MIN_SLOTS).min(budget.ceiling(MemoryOwner::Processors) / 2 / SLOT_BYTES);
         InstancePools { pools: RwLock::default(), slots, budget }
     }
 
@@ -93,7 +91,8 @@ impl InstancePools {
 
     /// Drops idle instances while memory is scarce, so that they do not keep a call from running.
     pub(super) fn reclaim(&self) {
-        let is_scarce = || self.budget.held(Owner::Processors) > self.budget.ceiling(Owner::Processors) / 2;
+        let is_scarce =
+            || self.budget.held(MemoryOwner::Processors) > self.budget.ceiling(MemoryOwner::Processors) / 2;
         for pool in self.pools.read().values().take_while(|_| is_scarce()) {
             pool.drop_idle();
         }

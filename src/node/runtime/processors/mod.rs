@@ -9,6 +9,9 @@ mod modules;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_catalog::ProcessorVersion;
+use embergrid_core::partition::{ProcessorOutput, ProcessorTask};
+use embergrid_types::{Digest, Error, PartitionId, Result};
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
@@ -24,11 +27,6 @@ use super::pool::Pool;
 use crate::{
     budget::Budget,
     sandbox::{Call, Module, Step},
-};
-use embergrid_base::types::{Digest, Error, PartitionId, Result};
-use embergrid_core::{
-    catalog::ProcessorVersion,
-    partition::{ProcessorOutput, ProcessorTask},
 };
 
 /// The fuel of a slice on a worker's thread.

@@ -3,17 +3,17 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use embergrid_api::resource::model::check_alias;
+use embergrid_catalog::{Blob, Catalog, Command, ProcessorVersion, Response, supervisor::MemoryOwner};
+use embergrid_control::try_blocking;
+use embergrid_types::{Class, Digest, Error, Result, check_name};
 
 use super::Processors;
 use crate::{
-    budget::{Owner, Reservation, Tenant},
+    budget::{Reservation, Tenant},
     runtime::Grid,
     sandbox::Module,
 };
-use embergrid_api::resource::model::check_alias;
-use embergrid_base::types::{Class, Digest, Error, Result, check_name};
-use embergrid_control::try_blocking;
-use embergrid_core::catalog::{Blob, Catalog, Command, ProcessorVersion, Response};
 
 impl Grid {
     /// Compiles and instantiates a module, stores it on every node that is up, and adds it to the catalog.
@@ -33,8 +33,10 @@ impl Grid {
         let compiled = match loaded {
             Some(Ok(module)) => module,
             _ => {
-                compile(bytes.clone(), move |size| budget.reserve(Owner::Modules, Tenant::ANONYMOUS, size))
-                    .await?
+                compile(bytes.clone(), move |size| {
+                    budget.reserve(MemoryOwner::Modules, Tenant::ANONYMOUS, size)
+                })
+                .await?
             }
         };
         self.instantiate(compiled, Tenant::ANONYMOUS).await?;
@@ -102,7 +104,7 @@ async fn load(grid: &Grid, blob: Blob) -> Result<Arc<Module>> {
         unavailable(cause).hint("start a node that has it, or deploy the same file again")
     })?;
     let budget = grid.budget().clone();
-    compile(bytes, move |size| budget.reserve_accepted(Owner::Modules, Tenant::ANONYMOUS, size))
+    compile(bytes, move |size| budget.reserve_accepted(MemoryOwner::Modules, Tenant::ANONYMOUS, size))
         .await
         .map_err(unavailable)
 }

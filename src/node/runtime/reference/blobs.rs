@@ -1,12 +1,10 @@
 //! Distributes, loads and deletes the blobs of reference data.
 
+use embergrid_catalog::{Blob, Catalog};
+use embergrid_core::drift::Reference;
+use embergrid_types::{Class, Error, Result, codec};
+
 use crate::runtime::grid::Grid;
-use embergrid_base::types::codec;
-use embergrid_base::types::{Class, Error, Result};
-use embergrid_core::{
-    catalog::{Blob, Catalog},
-    drift::Reference,
-};
 
 impl Grid {
     /// Stores reference data on every node that is up.

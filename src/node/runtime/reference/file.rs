@@ -2,18 +2,17 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use super::sample::{RowSample, Scored, check_time};
-use crate::runtime::{grid::Grid, shared::Shared};
-use embergrid_base::{
-    row::{Column, Kind, Schema},
-    types::{CategoryValues, ErrorDetail, Key, Result, SchemaId},
-};
+use embergrid_base::row::{Column, Kind, Schema};
+use embergrid_catalog::{ElementKind, InputSignature, ModelVersion};
 use embergrid_control::task_error;
 use embergrid_core::{
     binding::Compiled,
-    catalog::{ElementKind, InputSignature, ModelVersion},
     drift::{MIN_ROWS, Reference},
 };
+use embergrid_types::{CategoryValues, ErrorDetail, Key, Result, SchemaId};
+
+use super::sample::{RowSample, Scored, check_time};
+use crate::runtime::{grid::Grid, shared::Shared};
 
 /// Rows whose columns can be typed only once the model is loaded.
 pub trait RowFile: Debug + Send + Sync {

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::{runtime::shared::Shared, scoring::score_rows};
-use embergrid_base::{
-    row::{RowRef, Schema},
-    types::{Error, Key, Result},
-};
+use embergrid_base::row::{RowRef, Schema};
 use embergrid_core::{
     binding::{Compiled, Observation},
     drift::{Background, MIN_ROWS, Reservoir},
 };
+use embergrid_types::{Error, Key, Result};
+
+use crate::{runtime::shared::Shared, scoring::score_rows};
 
 const MAX_ROWS: usize = 100_000;
 /// The most features and scores of all rows together.

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use embergrid_core::worker::Input;
+use embergrid_net::{Call, Net, on_beat};
+use embergrid_types::{Error, Result, SessionId};
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 
 use super::BLOCK;
 use crate::runtime::grid::{Grid, WeakGrid};
-use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_core::worker::Input;
-use embergrid_net::{Call, Net, on_beat};
 
 /// The interval for finding abandoned sessions, and for retrying nodes that did not respond.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

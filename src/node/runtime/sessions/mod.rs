@@ -11,21 +11,18 @@ mod secret;
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
+use embergrid_catalog::{Command, MAX_SESSION_BLOCK, Response};
+use embergrid_core::worker::Input;
+use embergrid_types::{Error, Result, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::registry::{Registry, Resumed};
 pub(super) use self::{
     ending::{answer, keep},
     secret::SecretKey,
 };
-
-use self::registry::{Registry, Resumed};
 use super::grid::Grid;
-use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_core::{
-    catalog::{Command, MAX_SESSION_BLOCK, Response},
-    worker::Input,
-};
 
 /// The number of ids that one command grants. It lasts through a long outage of the control group, caused by
 /// a lost quorum or full disks.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use embergrid_base::types::{NodeId, SessionId};
+use embergrid_types::{NodeId, SessionId};
 
 /// The time for which a session outlives its last stream; longer than clients wait for a response. Its cached
 /// responses take memory until then.

@@ -3,8 +3,8 @@
 //! A secret is a message authentication code of the session id. So every node of the cluster can verify it,
 //! even if the node that opened the session is gone.
 
-use embergrid_base::types::{Class, Error, Result, SessionId};
-use embergrid_core::catalog::Catalog;
+use embergrid_catalog::Catalog;
+use embergrid_types::{Class, Error, Result, SessionId};
 
 const PURPOSE: &str = "embergrid 2026 session secret";
 
@@ -43,8 +43,9 @@ impl SecretKey {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_catalog::ClusterKey;
+
     use super::*;
-    use embergrid_core::catalog::ClusterKey;
 
     fn key(byte: u8) -> SecretKey {
         let mut catalog = Catalog::default();

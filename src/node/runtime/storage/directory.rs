@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
 
+use embergrid_control::private;
 use embergrid_core::storage::{Disk, File, Space};
 use parking_lot::Mutex;
-
-use embergrid_control::private;
 
 const MAX_OPEN: usize = 48;
 

@@ -2,16 +2,17 @@
 
 use std::{fs, path::Path, sync::Arc, thread};
 
-use embergrid_base::types::{Error, NodeId, PartitionId, Result, Timestamp};
+use embergrid_catalog::{Durability, Integrity, Inventory};
+use embergrid_control::create_private_dir;
 use embergrid_core::{
-    catalog::{Durability, Integrity, Inventory},
     partition::Limits,
-    storage::{self, Disk, RecoveredState, Recovery},
+    storage,
+    storage::{Disk, RecoveredState, Recovery},
 };
+use embergrid_types::{Error, NodeId, PartitionId, Result, Timestamp};
 
 use super::directory::Directory;
 use crate::runtime::{Clock, Options, start::cores};
-use embergrid_control::create_private_dir;
 
 /// The subdirectory of the data directory that holds the rows.
 const ROWS: &str = "rows";

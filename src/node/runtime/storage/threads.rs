@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
-use embergrid_base::types::{Error, Result};
+use embergrid_catalog::supervisor::DiskUse;
 use embergrid_core::{
-    catalog::supervisor::DiskUse,
     storage::{File, Storage, Task},
     worker::{Input, LogRead},
 };
+use embergrid_types::{Error, Result};
 use parking_lot::{Condvar, Mutex};
 
 use crate::runtime::{driver::Message, shared::Shared};

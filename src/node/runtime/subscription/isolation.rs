@@ -4,10 +4,10 @@
 //! marked as down is another matter: no node can read it, so subscriptions report it and go on. Sinks always
 //! do that, because they cannot move.
 
+use embergrid_types::{Error, Result};
 use parking_lot::Mutex;
 
 use crate::runtime::Grid;
-use embergrid_base::types::{Error, Result};
 
 /// The number of consecutive observations, a second apart, after which a node counts as cut off. A node that
 /// crashes looks the same until the cluster has marked it as down, which may need an election first.

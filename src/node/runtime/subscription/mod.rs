@@ -22,24 +22,24 @@ mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_catalog::Catalog;
+use embergrid_core::{
+    fan_in::{FanIn, Notice, Request},
+    feed,
+    feed::{EventKinds, Start, SubscriberId, Token},
+    filter::RowFilter,
+    worker::Input,
+};
+use embergrid_types::{Epoch, Generation, NodeId, PartitionId, Position, Result, Seq};
 use tokio::sync::watch;
-
-pub(super) use self::{remote::answer, subscribers::Subscribers};
 
 use self::{
     queue::{Queue, Reader},
     remote::{Command, FeedSpec},
     remote_feeds::RemoteFeeds,
 };
+pub(super) use self::{remote::answer, subscribers::Subscribers};
 use super::{Grid, shared::Shared};
-use embergrid_base::types::{Epoch, Generation, NodeId, PartitionId, Position, Result, Seq};
-use embergrid_core::{
-    catalog::Catalog,
-    fan_in::{FanIn, Notice, Request},
-    feed::{self, EventKinds, Start, SubscriberId, Token},
-    filter::RowFilter,
-    worker::Input,
-};
 
 /// Stands in a token for the position of a partition whose snapshot is unfinished. No log reaches it.
 const IN_SNAPSHOT: Position = Position { generation: Generation(u32::MAX), epoch: Epoch(0), seq: Seq(0) };

@@ -1,15 +1,15 @@
 //! Opens subscriptions, and validates their resume tokens.
 
+use embergrid_catalog::Map;
+use embergrid_core::{
+    feed::{EventKinds, Start, Token},
+    filter::RowFilter,
+};
+use embergrid_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{IN_SNAPSHOT, Subscription, remote::FeedSpec};
 use crate::runtime::Grid;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::{
-    catalog::Map,
-    feed::{EventKinds, Start, Token},
-    filter::RowFilter,
-};
 
 /// The window for the snapshots of a subscription that is opened while the queues of the subscribers are more
 /// than half full.

@@ -8,14 +8,13 @@ use std::{
     },
 };
 
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
-
-use embergrid_base::types::{Error, PartitionId, Position, Result};
 use embergrid_core::{
     fan_in::Input,
     feed::{Delivery, Event, Message, SubscriberId},
 };
+use embergrid_types::{Error, PartitionId, Position, Result};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 /// The inputs that one subscriber has yet to take. The credits that it has granted bound their rows.
 #[derive(Debug)]

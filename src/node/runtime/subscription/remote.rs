@@ -9,16 +9,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
-
-use super::remote_subscribers;
-use crate::runtime::grid::Grid;
-use embergrid_base::types::{MapId, PartitionId};
 use embergrid_core::{
     fan_in::{Input, Request},
     feed::{EventKinds, SubscriberId},
 };
 use embergrid_net::{Call, Net};
+use embergrid_types::{MapId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+use super::remote_subscribers;
+use crate::runtime::grid::Grid;
 
 /// The time for which a poll is held while there are no deliveries.
 pub(super) const HOLD: Duration = Duration::from_secs(1);

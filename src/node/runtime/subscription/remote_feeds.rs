@@ -5,13 +5,14 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use embergrid_catalog::Catalog;
+use embergrid_core::{fan_in::Input, feed::SubscriberId};
+use embergrid_net::Net;
+use embergrid_types::{Error, NodeId, Result};
 use tokio::sync::{mpsc, watch};
 
 use super::remote::{CALL_TIMEOUT, Change, Command, Inputs, Poll};
 use crate::runtime::{call::unless_down, shared::Shared};
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::{catalog::Catalog, fan_in::Input, feed::SubscriberId};
-use embergrid_net::Net;
 
 /// The approximate maximum size of a [`Change`]. It bounds the work that the other node does without a pause.
 const CHANGE_BYTES: usize = 64 << 10;

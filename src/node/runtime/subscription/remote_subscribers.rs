@@ -5,6 +5,9 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_core::{fan_in::Input, feed::SubscriberId, filter::RowFilter};
+use embergrid_types::{Error, NodeId, Result};
+
 use super::{
     LocalSpec,
     queue::{Queue, Reader, ReadyList},
@@ -12,8 +15,6 @@ use super::{
     unsubscribe,
 };
 use crate::runtime::{grid::Grid, shared::Shared};
-use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::{fan_in::Input, feed::SubscriberId, filter::RowFilter};
 
 /// A session expires after this long without a poll.
 const EXPIRY_US: u64 = 10_000_000;

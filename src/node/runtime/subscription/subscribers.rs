@@ -8,6 +8,8 @@ use std::{
     },
 };
 
+use embergrid_core::{fan_in::Input, feed::SubscriberId};
+use embergrid_types::{Error, Incarnation, NodeId};
 use parking_lot::{Mutex, RwLock};
 
 use super::{
@@ -16,8 +18,6 @@ use super::{
     remote_feeds::RemoteFeeds,
     remote_subscribers::Session,
 };
-use embergrid_base::types::{Error, Incarnation, NodeId};
-use embergrid_core::{fan_in::Input, feed::SubscriberId};
 
 /// The subscribers of this node, and those of other nodes that read its feeds.
 #[derive(Debug)]
@@ -120,11 +120,11 @@ impl Subscribers {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::{Class, Key, NodeId, PartitionId, RowVersion};
     use embergrid_core::{
         feed::{Delivery, Event, EventKind, Message},
         store::{Parts, Record},
     };
+    use embergrid_types::{Class, Key, NodeId, PartitionId, RowVersion};
     use futures_util::FutureExt;
 
     use super::*;

@@ -3,6 +3,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
+use embergrid_core::{
+    fan_in::{self, Input, Notice},
+    feed::{Delivery, EventKinds, Message, Start, SubscriberId},
+    partition::{Op, PutMode, Request},
+};
+use embergrid_types::{Class, Key, MapId, NodeId, PartitionId, Position, Result};
 use tokio::time::timeout;
 
 use super::{
@@ -12,12 +18,6 @@ use super::{
 use crate::runtime::{
     Grid,
     tests::{plain_map, put},
-};
-use embergrid_base::types::{Class, Key, MapId, NodeId, PartitionId, Position, Result};
-use embergrid_core::{
-    fan_in::{self, Input, Notice},
-    feed::{Delivery, EventKinds, Message, Start, SubscriberId},
-    partition::{Op, PutMode, Request},
 };
 
 /// The node on whose behalf the feed is read.

@@ -3,6 +3,11 @@
 use std::fmt;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use embergrid_base::row::{Kind, Scalar, rounds_integer, special_float};
+use embergrid_catalog::ElementKind;
+use embergrid_engine::Data;
+use embergrid_service::{bounded_json::unexpected_string, inference::tensor::not_deployable};
+use embergrid_types::Error;
 use serde::{
     Deserializer, Serialize, Serializer,
     de::{self, DeserializeSeed, SeqAccess, Visitor},
@@ -10,17 +15,8 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use embergrid_base::{
-    row::{Kind, Scalar, rounds_integer, special_float},
-    types::{self, Error},
-};
-use embergrid_core::catalog::ElementKind;
-use embergrid_engine::Data;
-use embergrid_service::bounded_json::unexpected_string;
-use embergrid_service::inference::tensor::not_deployable;
-
 /// Decodes elements. Null is NaN among floats; a number that the type cannot hold is refused.
-pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> types::Result<Data> {
+pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> embergrid_types::Result<Data> {
     let data = match kind {
         ElementKind::F32 => elements(json, shape, single).map(Data::F32),
         ElementKind::F64 => elements(json, shape, |text| float(Kind::F64, text)).map(Data::F64),

@@ -7,15 +7,17 @@ mod response;
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use embergrid_api::{admin::Done, resource::Json};
+use embergrid_service::{
+    inference::{server_metadata, tensor},
+    offload::offload,
+};
+use embergrid_types::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 pub(super) use self::{request::Request, response::Head};
 use super::{call::Call, encode::respond};
-use embergrid_api::{admin::Done, resource::Json};
-use embergrid_base::types::Result;
-use embergrid_service::inference::{server_metadata, tensor};
-use embergrid_service::offload::offload;
 
 /// The length of the JSON in a body, where binary tensors follow it.
 const JSON_LENGTH: &str = "inference-header-content-length";

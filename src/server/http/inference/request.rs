@@ -1,20 +1,20 @@
 //! Decodes an inference request: JSON, and after it the binary tensors in the order of their inputs.
 
 use axum::http::HeaderMap;
+use embergrid_base::row::with_bare_words;
+use embergrid_catalog::{MAX_PORTS, ModelVersion};
+use embergrid_engine::Tensor;
+use embergrid_node::budget::Reservation;
+use embergrid_service::{
+    bounded_json::{List, Object, Short},
+    inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output},
+};
+use embergrid_types::{Error, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, value::RawValue};
 
 use super::{JSON_LENGTH, data, response::Form};
-use embergrid_base::{
-    row::with_bare_words,
-    types::{Error, Result},
-};
-use embergrid_core::catalog::{MAX_PORTS, ModelVersion};
-use embergrid_engine::Tensor;
-use embergrid_node::budget::Reservation;
-use embergrid_service::bounded_json::{List, Object, Short};
-use embergrid_service::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 
 /// Binary tensors follow the JSON, whose length is then in the header `Inference-Header-Content-Length`.
 #[derive(Deserialize, JsonSchema)]

@@ -9,17 +9,17 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
+use embergrid_catalog::ModelVersion;
+use embergrid_engine::Tensor;
+use embergrid_node::budget::Reservation;
+use embergrid_service::inference::tensor;
+use embergrid_types::{Error, Result};
 use flate2::{Compression, bufread::GzEncoder};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{JSON_LENGTH, data::Flat};
 use crate::http::encode;
-use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::ModelVersion;
-use embergrid_engine::Tensor;
-use embergrid_node::budget::Reservation;
-use embergrid_service::inference::tensor;
 
 /// A shorter response fits into one packet uncompressed.
 const COMPRESS_BYTES: usize = 1 << 10;

@@ -5,13 +5,13 @@
 
 use std::net::IpAddr;
 
+use embergrid_net::http_client::escape;
+use embergrid_types::{AccessToken, Class, Error, Result, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Providers, token::refusal, unreachable};
 use crate::{Caller, Service};
-use embergrid_base::types::{AccessToken, Class, Error, Result, shown_name};
-use embergrid_net::http_client::escape;
 
 /// The name of a login in the audit log.
 const LOGIN: &str = "Login";

@@ -11,6 +11,10 @@ use std::{
     time::Duration,
 };
 
+use embergrid_api::resource::provider::{ProviderSpec, is_protected_url};
+use embergrid_control::try_blocking;
+use embergrid_net::http_client::Http;
+use embergrid_types::{Error, Result, shown_name};
 use serde_json::Value;
 use tokio::{
     sync::{Notify, OnceCell, watch},
@@ -19,10 +23,6 @@ use tokio::{
 };
 
 use super::token::Key;
-use embergrid_api::resource::provider::{ProviderSpec, is_protected_url};
-use embergrid_base::types::{Error, Result, shown_name};
-use embergrid_control::try_blocking;
-use embergrid_net::http_client::Http;
 
 /// The least pause between two fetches, so that forged tokens cannot flood the provider.
 const MIN_PAUSE: Duration = Duration::from_secs(1);

@@ -21,6 +21,13 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_api::resource::{
+    Applied, Outcome, Spec,
+    provider::{ProviderSpec, ProviderStatus},
+};
+use embergrid_catalog::{Catalog, Command, Provider};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{CatalogVersion, Class, Digest, Error, Result, Timestamp, shown_name};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -32,13 +39,6 @@ use self::{
 };
 use super::{logins::Login, until};
 use crate::Service;
-use embergrid_api::resource::{
-    Applied, Outcome, Spec,
-    provider::{ProviderSpec, ProviderStatus},
-};
-use embergrid_base::types::{CatalogVersion, Class, Digest, Error, Result, Timestamp, shown_name};
-use embergrid_core::catalog::{Catalog, Command, Provider};
-use embergrid_node::runtime::Grid;
 
 /// The most cached logins, beyond which those without a request in progress are dropped.
 const MAX_LOGINS: usize = 16_384;

@@ -1,6 +1,8 @@
 //! Tokens that are signed here, against their keys. `tests/console/test_login.py` has a real provider.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_types::{Result, Timestamp};
 use ring::{
     hmac,
     signature::{Ed25519KeyPair, KeyPair},
@@ -8,8 +10,6 @@ use ring::{
 use serde_json::{Value, json};
 
 use super::token::{Key, Unverified, Verified};
-use embergrid_api::resource::provider::ProviderSpec;
-use embergrid_base::types::{Result, Timestamp};
 
 const NOW_S: i64 = 1_800_000_000;
 

@@ -1,5 +1,8 @@
 //! PURE: the validation of a JSON Web Token against the keys and the definition of its provider (RFC 8725).
 
+use embergrid_api::resource::provider::ProviderSpec;
+use embergrid_catalog::UserClaims;
+use embergrid_types::{Class, Digest, Error, Result, Timestamp, shown_name};
 use jsonwebtoken::{
     Algorithm, DecodingKey, Validation, dangerous::insecure_decode_claims, errors::ErrorKind, jwk::Jwk,
 };
@@ -7,9 +10,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::signature;
-use embergrid_api::resource::provider::ProviderSpec;
-use embergrid_base::types::{Class, Digest, Error, Result, Timestamp, shown_name};
-use embergrid_core::catalog::UserClaims;
 
 /// The time by which the clock of a provider may be ahead, in milliseconds. An expiry has no such leeway.
 const CLOCK_SKEW_MS: i64 = 60_000;

@@ -2,19 +2,21 @@
 
 use std::{collections::BTreeSet, future::poll_fn, sync::Arc};
 
-use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
-use crate::pipeline::{
-    answer::{Answer, AnswerSink, EncodedReplies},
-    local::LocalExecutor,
-    operation::{BatchEnv, Decoded, Operation},
-};
-use crate::throttle::{MIN_BULK_LEN, Permit, Throttle};
-use embergrid_base::types::{Error, MapId, Result};
+use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_client::wire::Elements;
+use embergrid_core::worker::Primaries;
 use embergrid_net::Raw;
-use embergrid_node::{
-    budget::{FREE_BYTES, Owner},
-    runtime::{Grid, Primaries},
+use embergrid_node::{budget::FREE_BYTES, runtime::Grid};
+use embergrid_types::{Error, MapId, Result};
+
+use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
+use crate::{
+    pipeline::{
+        answer::{Answer, AnswerSink, EncodedReplies},
+        local::LocalExecutor,
+        operation::{BatchEnv, Decoded, Operation},
+    },
+    throttle::{MIN_BULK_LEN, Permit, Throttle},
 };
 
 /// The protobuf field number of the operations in a frame.
@@ -34,7 +36,7 @@ pub(super) async fn execute(
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
     let mut executor = LocalExecutor::open(grid.clone(), batch.tenant);
     executor.answer_memory =
-        Some(grid.budget().reservation(Owner::Requests, batch.tenant).with_allowance(FREE_BYTES));
+        Some(grid.budget().reservation(MemoryOwner::Requests, batch.tenant).with_allowance(FREE_BYTES));
     let maps = push_all(&grid, &mut executor, batch, &mut replies)?;
     executor.submit();
     drop(permit);

@@ -10,18 +10,17 @@ mod outgoing;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
-use crate::{idempotency::KeyedWrite, throttle::Throttle};
-use embergrid_base::types::{CatalogVersion, MapId, SchemaId, SessionId};
 use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::{
     budget::{Reservation, Tenant},
     runtime::Grid,
 };
+use embergrid_types::{CatalogVersion, MapId, SchemaId, SessionId};
+use serde::{Deserialize, Serialize};
 
 pub(super) use self::outgoing::Forwarder;
+use crate::{idempotency::KeyedWrite, throttle::Throttle};
 
 /// The maximum size of the operations in one batch. A single operation may exceed it.
 const BATCH_BYTES: usize = 256 << 10;

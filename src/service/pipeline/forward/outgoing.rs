@@ -9,6 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use embergrid_client::wire::{Elements, Packed, TAG, v1};
+use embergrid_net::{Call, Raw};
+use embergrid_node::{budget::Tenant, runtime::Grid};
+use embergrid_types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
 use slab::Slab;
 
 use super::{BATCH_BYTES, ForwardedBatch};
@@ -20,10 +24,6 @@ use crate::{
     },
     throttle::BULK_IN_FLIGHT,
 };
-use embergrid_base::types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
-use embergrid_client::wire::{Elements, Packed, TAG, v1};
-use embergrid_net::{Call, Raw};
-use embergrid_node::{budget::Tenant, runtime::Grid};
 
 /// The maximum number of concurrent calls to one node. Further operations join the next batch.
 const CALLS_PER_NODE: usize = 4;
@@ -313,8 +313,9 @@ fn unanswered(node: NodeId, error: Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::Key;
+
     use super::*;
-    use embergrid_base::types::Key;
 
     fn operation(tag: u32, deadline_ms: u32) -> Operation<'static> {
         let verb = v1::op::Verb::Get(v1::GetOp::default());

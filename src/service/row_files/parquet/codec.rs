@@ -4,10 +4,10 @@ use std::io::Read;
 
 use ::parquet::{basic::Compression, column::page::Page};
 use brotli_decompressor::Decompressor;
+use embergrid_types::{Error, Result};
 use flate2::bufread::MultiGzDecoder;
 
 use super::corrupt;
-use embergrid_base::types::{Error, Result};
 
 /// The first byte of Brotli's large-window extension, whose decoder allocates up to 1 GiB. RFC 7932 forbids
 /// it.

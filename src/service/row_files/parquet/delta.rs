@@ -8,13 +8,13 @@ use ::parquet::{
     column::page::Page,
     schema::types::ColumnDescriptor,
 };
+use embergrid_types::{Error, Result};
 
 use super::{
     corrupt,
     pages::{MAX_PAGE_BYTES, too_large},
     thrift::Cursor,
 };
-use embergrid_base::types::{Error, Result};
 
 /// The memory for the lengths of one value: of its prefix, of its suffix, and in the plain page.
 const LENGTHS_BYTES: u64 = 12;

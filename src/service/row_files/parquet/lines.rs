@@ -2,15 +2,17 @@
 
 use std::{fs::File, ops::Range, sync::Arc};
 
-use super::{Batch, Footer, Reader, Value, reader::LocalFile};
-use crate::row_files::{Cells, Fault, Line, Parsed, Shape, csv::Plan, export, needs_seek};
 use embergrid_base::{
+    load::Fault,
     row::{
         Builder, EmptyKeys, Kind, Scalar,
         text::{set_elements, set_text},
     },
-    types::{Error, Key, KeyKind, KeyRef, Result},
 };
+use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
+
+use super::{Batch, Footer, Reader, Value, reader::LocalFile};
+use crate::row_files::{Cells, Line, Parsed, Shape, csv::Plan, export, needs_seek};
 
 /// The prefix of the columns in which pandas stores an unnamed index.
 const PANDAS_INDEX: &str = "__index_level_";

@@ -30,9 +30,8 @@ mod writer;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ::parquet::errors::ParquetError;
-
 pub use column::Value;
-use embergrid_base::types::{Error, Result};
+use embergrid_types::{Error, Result};
 pub(super) use lines::Lines;
 pub use path::Place;
 pub use reader::{Batch, Footer, RandomAccess, Reader};

@@ -20,10 +20,10 @@ use ::parquet::{
     schema::types::ColumnDescPtr,
 };
 use bytes::{Buf, Bytes};
+use embergrid_types::Error;
 use parking_lot::Mutex;
 
 use super::{RandomAccess, codec::Codec, corrupt, delta, external, thrift};
-use embergrid_base::types::Error;
 
 /// The maximum size of a page header, whose statistics may hold values.
 const MAX_HEADER_BYTES: u64 = 32 << 10;

@@ -5,10 +5,10 @@ use ::parquet::{
     basic::{ConvertedType, Repetition},
     schema::types::Type,
 };
+use embergrid_base::row::Scalar;
+use embergrid_definitions::expr::Step;
 
 use super::{Value, column::Cell};
-use embergrid_base::row::Scalar;
-use embergrid_core::expr::Step;
 
 /// The location of one value in each row.
 #[derive(Clone, Debug, PartialEq, Eq)]

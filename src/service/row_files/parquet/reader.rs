@@ -12,6 +12,9 @@ use ::parquet::{
     file::metadata::{ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, RowGroupMetaData},
 };
 use bytes::Bytes;
+use embergrid_base::row::Scalar;
+use embergrid_definitions::expr::Step;
+use embergrid_types::{Error, Result};
 use parking_lot::Mutex;
 
 use super::{
@@ -23,11 +26,6 @@ use super::{
     pages::{Budget, Pages},
     thrift,
 };
-use embergrid_base::{
-    row::Scalar,
-    types::{Error, Result},
-};
-use embergrid_core::expr::Step;
 
 const MAX_FOOTER_BYTES: u64 = 64 << 20;
 const MAX_BATCH_ROWS: u64 = 512;

@@ -10,12 +10,10 @@ use ::parquet::{
     schema::parser::parse_message_type,
 };
 use bytes::Bytes;
+use embergrid_base::row::{Kind, Scalar, VectorRef};
+use embergrid_types::{Class, KeyRef, Timestamp};
 
 use super::*;
-use embergrid_base::{
-    row::{Kind, Scalar, VectorRef},
-    types::{Class, KeyRef, Timestamp},
-};
 
 impl RandomAccess for Vec<u8> {
     fn size(&self) -> u64 {

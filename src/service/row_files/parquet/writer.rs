@@ -11,11 +11,8 @@ use ::parquet::{
     schema::types::Type,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-
-use embergrid_base::{
-    row::{Kind, Scalar},
-    types::{Error, KeyRef, Result},
-};
+use embergrid_base::row::{Kind, Scalar};
+use embergrid_types::{Error, KeyRef, Result};
 
 /// A row group is encoded once its buffered values have this size.
 const ROW_GROUP_BYTES: usize = 16 << 20;

@@ -8,12 +8,14 @@ use std::{
     path::Path,
 };
 
-use super::{Fault, Line, Lines, Parsed};
 use embergrid_base::{
+    load::Fault,
     row::{EventOrder, SortKey},
-    types::{Error, Key},
 };
+use embergrid_types::{Error, Key};
 use external::{Sorted, Sorter, Spill};
+
+use super::{Line, Lines, Parsed};
 
 /// The memory for the rows of one sort, in bytes. Two sorts are active at a time.
 const RUN_BYTES: usize = 64 << 20;
@@ -236,10 +238,8 @@ impl Spill for ByTime {
 mod tests {
     use std::sync::Arc;
 
-    use embergrid_base::{
-        row::{Builder, Column, Kind, Scalar, Schema, event_order},
-        types::{SchemaId, Timestamp},
-    };
+    use embergrid_base::row::{Builder, Column, Kind, Scalar, Schema, event_order};
+    use embergrid_types::{SchemaId, Timestamp};
 
     use super::*;
 

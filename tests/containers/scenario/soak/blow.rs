@@ -2,12 +2,14 @@
 
 use tokio::runtime::Runtime;
 
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::cluster::{Cluster, is_even};
-use crate::dice::Dice;
-use crate::nodes::Node;
-use crate::scenario::scale;
+use crate::{
+    Told,
+    arguments::Arguments,
+    cluster::{Cluster, is_even},
+    dice::Dice,
+    nodes::Node,
+    scenario::scale,
+};
 
 /// It, and which node it hits.
 pub(super) struct Blow {

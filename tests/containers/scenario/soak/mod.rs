@@ -9,21 +9,23 @@ mod storm;
 
 use std::time::Duration;
 
+use blow::Blow;
 use serde_json::json;
+use storm::Storm;
 use tokio::runtime::Runtime;
 
 use super::stage::{self, NODES, calm};
-use crate::Told;
-use crate::arguments::Arguments;
-use crate::clock::now;
-use crate::clocks::Clocks;
-use crate::cluster::{Cluster, is_whole};
-use crate::dice::Dice;
-use crate::percentile;
-use crate::relay::Relay;
-use crate::report::Report;
-use blow::Blow;
-use storm::Storm;
+use crate::{
+    Told,
+    arguments::Arguments,
+    clock::now,
+    clocks::Clocks,
+    cluster::{Cluster, is_whole},
+    dice::Dice,
+    percentile,
+    relay::Relay,
+    report::Report,
+};
 
 /// A voter that is gone for good is replaced after a minute; another one must not go before.
 const BETWEEN_REPLACEMENTS: Duration = Duration::from_secs(120);

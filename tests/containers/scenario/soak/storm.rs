@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::super::stage::NODES;
-use crate::Told;
-use crate::clocks::Clocks;
-use crate::dice::Dice;
-use crate::nodes::Node;
-use crate::relay::{Relay, Weather};
+use crate::{
+    Told,
+    clocks::Clocks,
+    dice::Dice,
+    nodes::Node,
+    relay::{Relay, Weather},
+};
 
 const HOUR: i64 = 3_600;
 

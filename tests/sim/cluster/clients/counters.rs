@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Class, Error, Key};
-use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Class, Error, Key};
 
 use super::{Deed, Desk, Work};
 use crate::grid;
@@ -48,7 +48,7 @@ impl Work for Counters {
         if let Some(answer) = answer {
             desk.oracles.once.answered(key, answer.is_ok());
             if answer.as_ref().is_err_and(|error| error.class == Class::NotFound)
-                && let embergrid_base::types::KeyRef::I64(key) = key.payload()
+                && let embergrid_types::KeyRef::I64(key) = key.payload()
             {
                 self.missing.push(key);
             }

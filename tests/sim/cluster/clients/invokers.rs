@@ -1,12 +1,14 @@
 //! Calls of the processor: on the few keys that other clients write too, and on more that mostly wait for
 //! jobs.
 
-use embergrid_base::types::{Error, Key};
 use embergrid_core::partition::{Op, Outcome};
+use embergrid_types::{Error, Key};
 
 use super::{Deed, Desk, Work};
-use crate::grid;
-use crate::processors::{self, READ, REMOVE, TRAP};
+use crate::{
+    grid,
+    processors::{self, READ, REMOVE, TRAP},
+};
 
 pub(super) struct Invoker;
 

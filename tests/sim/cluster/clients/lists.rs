@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Class, Error, Key, KeyRef};
-use embergrid_core::partition::{Op, Outcome, PutMode};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome, PutMode},
+    store::Record,
+};
+use embergrid_types::{Class, Error, Key, KeyRef};
 
 use super::{Deed, Desk, Work};
 use crate::grid;

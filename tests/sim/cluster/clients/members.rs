@@ -1,7 +1,7 @@
 //! A set to which every key is added once, and from which some are removed again.
 
-use embergrid_base::types::{Error, Key};
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_types::{Error, Key};
 
 use super::{Deed, Desk, Work};
 use crate::grid;

@@ -1,13 +1,15 @@
 //! Meters: they write the rows that the source writes, so that its records meet key locks and the events of
 //! others.
 
-use embergrid_base::types::{Error, Key};
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_types::{Error, Key};
 
 use super::{Deed, Desk, Work};
-use crate::cluster::clock;
-use crate::grid;
-use crate::readings::{self, MAX_SPLITS, Reading};
+use crate::{
+    cluster::clock,
+    grid,
+    readings::{self, MAX_SPLITS, Reading},
+};
 
 pub(super) struct Meter;
 

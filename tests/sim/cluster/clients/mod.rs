@@ -12,17 +12,19 @@ mod tallies;
 mod terminals;
 mod visitors;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Error, Key, MapId, RequestId, Seq, Turn};
-use embergrid_core::partition::{Op, Outcome, View};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome, View},
+    store::Record,
+};
+use embergrid_types::{Error, Key, MapId, RequestId, Seq, Turn};
 
-use super::connection::Connection;
-use super::draft::{Action, Draft};
-use crate::cluster::oracle::Oracles;
-use crate::dice::Dice;
+use super::{
+    connection::Connection,
+    draft::{Action, Draft},
+};
+use crate::{cluster::oracle::Oracles, dice::Dice};
 
 /// What a client does next.
 pub(crate) enum Deed {

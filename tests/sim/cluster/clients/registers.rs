@@ -1,8 +1,10 @@
 //! A few keys that everybody reads, writes, removes and lets expire, under conditions and without.
 
-use embergrid_base::types::{Error, Key, RowVersion};
-use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome, PutMode, Ttl},
+    store::Record,
+};
+use embergrid_types::{Error, Key, RowVersion};
 
 use super::{Deed, Desk, Work};
 use crate::grid;

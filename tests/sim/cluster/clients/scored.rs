@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, Key};
-use embergrid_core::expr::{Scope, Update};
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Error, Key};
 
 use super::{Deed, Desk, Work};
 use crate::{chain, grid};

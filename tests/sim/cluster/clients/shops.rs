@@ -3,16 +3,20 @@
 
 use std::sync::Arc;
 
-use embergrid_base::load::assign_turns;
-use embergrid_base::row::{Builder, Patcher, Scalar, Schema};
-use embergrid_base::types::{Error, Key, KeyRef, Timestamp, Turn};
-use embergrid_core::catalog::MapKind;
+use embergrid_base::{
+    load::assign_turns,
+    row::{Builder, Patcher, Scalar, Schema},
+};
+use embergrid_catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_types::{Error, Key, KeyRef, Timestamp, Turn};
 
 use super::{Deed, Desk, Work};
-use crate::cluster::clock;
-use crate::grid;
-use crate::purchases::{self, DIGITS, Purchase};
+use crate::{
+    cluster::clock,
+    grid,
+    purchases::{self, DIGITS, Purchase},
+};
 
 const CUSTOMERS: u64 = 6;
 /// The slots of the entities that are in use at a time. Each entity gives way to the next when its digits are

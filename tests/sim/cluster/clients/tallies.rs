@@ -1,8 +1,10 @@
 //! Counters that clients read, raise and write back, if nobody else has meanwhile.
 
-use embergrid_base::types::{Error, Key};
-use embergrid_core::partition::{Op, Outcome, PutMode};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome, PutMode},
+    store::Record,
+};
+use embergrid_types::{Error, Key};
 
 use super::{Deed, Desk, Work};
 use crate::grid;

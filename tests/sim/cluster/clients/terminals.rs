@@ -1,15 +1,17 @@
 //! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future;
 //! repeats, amendments that must conflict, and removals; dry runs and reads of features.
 
-use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
-use embergrid_core::catalog::MapKind;
+use embergrid_catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
+use embergrid_types::{Error, Key, KeyRef, Timestamp};
 
 use super::{Deed, Desk, Work};
-use crate::cluster::clock;
-use crate::dice::Dice;
-use crate::grid;
-use crate::payments::{self, LATENESS_MS, Payment};
+use crate::{
+    cluster::clock,
+    dice::Dice,
+    grid,
+    payments::{self, LATENESS_MS, Payment},
+};
 
 /// Cards in use at a time: a few busy ones, and many that are often idle.
 const BUSY_CARDS: u64 = 4;

@@ -2,12 +2,11 @@
 //! nothing of erasures.
 
 use embergrid_base::row::{Builder, Scalar};
-use embergrid_base::types::{Error, Key, KeyRef};
 use embergrid_core::partition::{Op, Outcome, PutMode};
+use embergrid_types::{Error, Key, KeyRef};
 
 use super::{Deed, Desk, Work};
-use crate::cluster::clock;
-use crate::{grid, visits};
+use crate::{cluster::clock, grid, visits};
 
 #[derive(Default)]
 pub(super) struct Visitor {

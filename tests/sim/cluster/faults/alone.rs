@@ -1,14 +1,18 @@
 //! Holders are left alone with a partition, by backups that hear them and get nothing from them; and then
 //! they are cut off, together with some of those who use them, while others take over.
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Command, Step};
+use embergrid_catalog::{Command, Step};
+use embergrid_types::{NodeId, PartitionId};
 
 use super::Ambush;
-use crate::cluster::events::Event;
-use crate::cluster::network::Place;
-use crate::cluster::world::{PARTITIONS, World};
-use crate::dice::Dice;
+use crate::{
+    cluster::{
+        events::Event,
+        network::Place,
+        world::{PARTITIONS, World},
+    },
+    dice::Dice,
+};
 
 impl World {
     /// The streams of a primary hang until its backups are removed. Soon it is cut off.

@@ -1,12 +1,16 @@
 //! Faults of connectors, injected together with other faults.
 
-use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, ConnectorCommand, Durability};
+use embergrid_catalog::{Command, ConnectorCommand, Durability};
+use embergrid_types::PartitionId;
 
-use super::super::events::Event;
-use super::super::world::{PARTITIONS, World};
-use crate::dice::Dice;
-use crate::readings::{SINKS, SOURCE};
+use super::super::{
+    events::Event,
+    world::{PARTITIONS, World},
+};
+use crate::{
+    dice::Dice,
+    readings::{SINKS, SOURCE},
+};
 
 impl World {
     pub(super) fn disturb_connectors(&mut self, dice: &mut Dice) -> Option<String> {

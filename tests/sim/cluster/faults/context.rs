@@ -1,8 +1,7 @@
 //! What happens to a map with context, together with other trouble.
 
 use super::super::world::World;
-use crate::dice::Dice;
-use crate::purchases;
+use crate::{dice::Dice, purchases};
 
 impl World {
     pub(super) fn disturb_purchases(&mut self, dice: &mut Dice) -> Option<String> {

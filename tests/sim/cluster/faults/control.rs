@@ -1,14 +1,18 @@
 //! Leaders of the control group are deposed, also in the midst of something; outcomes are lost; models are
 //! replaced.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Command, ConfigurationChange, Step};
+use embergrid_catalog::{Command, ConfigurationChange, Step};
+use embergrid_types::NodeId;
 
-use crate::cluster::control::{Asked, Asker};
-use crate::cluster::events::Event;
-use crate::cluster::world::World;
-use crate::dice::Dice;
-use crate::grid;
+use crate::{
+    cluster::{
+        control::{Asked, Asker},
+        events::Event,
+        world::World,
+    },
+    dice::Dice,
+    grid,
+};
 
 /// Something goes wrong at the next moment of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Disks that are well-formed and behind: an older copy is put back, whole or in part, or a log is cut short
 //! after its sync.
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Configuration, Replica};
+use embergrid_catalog::{Configuration, Replica};
+use embergrid_types::{NodeId, PartitionId};
 
 use crate::{
     cluster::{events::Event, world::World},

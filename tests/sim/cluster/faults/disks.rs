@@ -1,7 +1,7 @@
 //! All nodes are down at once, machines lose power, and disks are damaged, fill up, hang and fail.
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::Durability;
+use embergrid_catalog::Durability;
+use embergrid_types::{NodeId, PartitionId};
 
 use crate::{
     cluster::{

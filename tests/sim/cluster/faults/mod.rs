@@ -17,9 +17,7 @@ pub(crate) use control::Ambush;
 pub(crate) use network::Flap;
 pub(crate) use roles::Swap;
 
-use super::events::Event;
-use super::oracle::Verdict;
-use super::world::World;
+use super::{events::Event, oracle::Verdict, world::World};
 use crate::dice::Dice;
 
 /// Something that went wrong.

@@ -1,13 +1,17 @@
 //! The network is cut, flaps, and has its weather.
 
-use embergrid_base::types::{NodeId, PartitionId};
+use embergrid_types::{NodeId, PartitionId};
 
-use crate::cluster::channel::ChannelId;
-use crate::cluster::events::Event;
-use crate::cluster::network::{Place, Weather};
-use crate::cluster::process::Setup;
-use crate::cluster::world::{PARTITIONS, World};
-use crate::dice::Dice;
+use crate::{
+    cluster::{
+        channel::ChannelId,
+        events::Event,
+        network::{Place, Weather},
+        process::Setup,
+        world::{PARTITIONS, World},
+    },
+    dice::Dice,
+};
 
 /// A link that is down and up again, many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,12 +1,16 @@
 //! Nodes crash, stand still, join, drain and are stopped; their clocks are set.
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Command, Restart};
+use embergrid_catalog::{Command, Restart};
+use embergrid_types::{NodeId, PartitionId};
 
-use crate::cluster::events::Event;
-use crate::cluster::oracle::{Verdict, restarts};
-use crate::cluster::world::{PARTITIONS, World};
-use crate::dice::Dice;
+use crate::{
+    cluster::{
+        events::Event,
+        oracle::{Verdict, restarts},
+        world::{PARTITIONS, World},
+    },
+    dice::Dice,
+};
 
 impl World {
     pub(super) fn crash(&mut self, dice: &mut Dice) -> Option<String> {

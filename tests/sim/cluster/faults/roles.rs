@@ -1,13 +1,17 @@
 //! Primaries change for no reason, again and again; and nodes fail at the very moment in which a change takes
 //! effect.
 
-use embergrid_base::types::{JoinId, PartitionId};
-use embergrid_core::catalog::{Command, ConfigurationChange, Step};
+use embergrid_catalog::{Command, ConfigurationChange, Step};
+use embergrid_types::{JoinId, PartitionId};
 
-use crate::cluster::control::Asker;
-use crate::cluster::events::Event;
-use crate::cluster::world::{PARTITIONS, World};
-use crate::dice::Dice;
+use crate::{
+    cluster::{
+        control::Asker,
+        events::Event,
+        world::{PARTITIONS, World},
+    },
+    dice::Dice,
+};
 
 /// What goes wrong with a change is numbered from here on, by the place of the change in the control group's
 /// log.

@@ -1,8 +1,10 @@
 //! What happens to a map with rolling features, together with other trouble.
 
 use super::super::world::World;
-use crate::dice::Dice;
-use crate::payments::{self, STAGES};
+use crate::{
+    dice::Dice,
+    payments::{self, STAGES},
+};
 
 impl World {
     pub(super) fn disturb_payments(&mut self, dice: &mut Dice) -> Option<String> {

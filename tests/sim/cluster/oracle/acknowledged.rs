@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Class, Error, Key, RequestId};
+use embergrid_types::{Class, Error, Key, RequestId};
 
 use super::{History, Verdict, ensure, purges};
 use crate::cluster::draft::{Done, What};

@@ -1,8 +1,8 @@
 //! Partitions are balanced: at rest, no node that stays has two replicas, or two primaries, more than
 //! another, and one that is to be stopped is nobody's primary.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration};
+use embergrid_catalog::{Catalog, Configuration};
+use embergrid_types::NodeId;
 
 use super::{Verdict, ensure};
 

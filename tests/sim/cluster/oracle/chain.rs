@@ -2,12 +2,10 @@
 //! (protocol rule 102).
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_core::binding::ScoreValue;
-use embergrid_core::partition::Change;
+use embergrid_core::{binding::ScoreValue, partition::Change};
 
 use super::{Timeline, Verdict, ensure};
-use crate::asked::keeps_lineage;
-use crate::{chain, grid};
+use crate::{asked::keeps_lineage, chain, grid};
 
 /// Checks a change of a row of the chained map; none for any other change.
 pub(super) fn check(of: &mut Timeline, change: &Change) -> Option<Verdict> {

@@ -3,9 +3,9 @@
 //! configuration when it begins, whether or not anybody is promoted. A restarted replica counts once it takes
 //! itself for verified.
 
-use embergrid_base::types::Position;
-use embergrid_core::catalog::{Configuration, Replica};
+use embergrid_catalog::{Configuration, Replica};
 use embergrid_core::partition::Core;
+use embergrid_types::Position;
 
 use super::{Verdict, ensure};
 

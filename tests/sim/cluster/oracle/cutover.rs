@@ -1,8 +1,7 @@
 //! "A model's cut-over happens once per partition and never goes back, across failover."
 
-use embergrid_base::types::MapId;
-use embergrid_core::partition::Cutover;
-use embergrid_core::store::Record;
+use embergrid_core::{partition::Cutover, store::Record};
+use embergrid_types::MapId;
 
 use super::{Timeline, Verdict, ensure, rollouts};
 

@@ -2,8 +2,11 @@
 //! Neither a later score nor a write that changes no input changes the decision, nor a job that is not told
 //! to (protocol rule 78).
 
-use embergrid_core::partition::{Change, Entry};
-use embergrid_core::store::Record;
+use embergrid_base::row::RowRef;
+use embergrid_core::{
+    partition::{Change, Entry},
+    store::Record,
+};
 
 use super::{Timeline, Verdict, ensure, processors, rollouts, scores};
 use crate::{
@@ -11,7 +14,6 @@ use crate::{
     grid,
     processors::decides_again,
 };
-use embergrid_base::row::RowRef;
 
 /// The oracle of context judges the decisions of its own map.
 pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {

@@ -1,14 +1,20 @@
 //! Every entry is explained by one request or by the passing of time: it does what was asked for over the row
 //! as it was, and answers accordingly.
 
-use embergrid_base::types::{Class, Error, MapId, RowVersion, Timestamp};
-use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl, WindowChange};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl, WindowChange},
+    store::Record,
+};
+use embergrid_types::{Class, Error, MapId, RowVersion, Timestamp};
 
 use super::{Timeline, Verdict, ensure, processors, sources, stored_events};
-use crate::asked::{condition, holds, old_is};
-use crate::cluster::draft::KEY_WINDOW_MS;
-use crate::{grid, processors::TRAP, readings};
+use crate::{
+    asked::{condition, holds, old_is},
+    cluster::draft::KEY_WINDOW_MS,
+    grid,
+    processors::TRAP,
+    readings,
+};
 
 /// The entry does what the request asks for.
 pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry: &Entry) -> Verdict {

@@ -4,13 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{Generation, MapId};
-use embergrid_core::partition::{Change, Entry, View, WindowChange};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Change, Entry, View, WindowChange},
+    store::Record,
+};
+use embergrid_types::{Generation, MapId};
 
 use super::{Verdict, ensure};
-use crate::purchases::{integer, value};
-use crate::{grid, visits};
+use crate::{
+    grid,
+    purchases::{integer, value},
+    visits,
+};
 
 /// The name of a column, and its value.
 pub(crate) type Entity = (&'static str, i64);

@@ -1,6 +1,6 @@
 //! "A lost or unavailable partition answers with an error, never as if empty."
 
-use embergrid_base::types::Epoch;
+use embergrid_types::Epoch;
 
 use super::{History, Verdict, ensure};
 

@@ -2,7 +2,7 @@
 //! (protocol rule 24). That reads go by the entry alone is in `reads`, that the entry is not early in
 //! `effects`.
 
-use embergrid_base::types::Timestamp;
+use embergrid_types::Timestamp;
 
 use super::{Timeline, Verdict, ensure};
 

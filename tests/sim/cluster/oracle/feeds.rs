@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Position, RowVersion, Timestamp};
-use embergrid_core::feed::{Event, EventKind, Message, Start};
-use embergrid_core::partition::Change;
-use embergrid_core::store::Record;
+use embergrid_core::{
+    feed::{Event, EventKind, Message, Start},
+    partition::Change,
+    store::Record,
+};
+use embergrid_types::{Position, RowVersion, Timestamp};
 
 use super::{History, Timeline, Verdict, ensure};
 use crate::grid;

@@ -1,8 +1,8 @@
 //! "Drain: primaries hand over" (protocol rule 21): a node that is to be stopped becomes nobody's primary
 //! while one that stays has every row.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration};
+use embergrid_catalog::{Catalog, Configuration};
+use embergrid_types::NodeId;
 
 use super::{Verdict, ensure};
 

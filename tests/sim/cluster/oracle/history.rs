@@ -1,17 +1,17 @@
 //! The one history of a partition: what is committed anywhere is committed everywhere, once, and for ever.
 //! The other oracles stand on it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, Epoch, Generation, MapId, Position, RequestId, Seq, SessionId};
-use embergrid_core::partition::{Answer, Change, Entry, Request, View};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Answer, Change, Entry, Request, View},
+    store::Record,
+};
+use embergrid_types::{CatalogVersion, Epoch, Generation, MapId, Position, RequestId, Seq, SessionId};
 
-use super::recoveries::OfferedLog;
 use super::{
-    Verdict, chain, cutover, decisions, effects, ensure, latest, once, origin, processors, reasons, rolling,
-    scores, sources, stored_events,
+    Verdict, chain, cutover, decisions, effects, ensure, latest, once, origin, processors, reasons,
+    recoveries::OfferedLog, rolling, scores, sources, stored_events,
 };
 use crate::{orders, payments, purchases, readings};
 

@@ -1,18 +1,20 @@
 //! "The latest row of a card shows its newest event, and each silence is reported once, and no other"
 //! (protocol rule 101). That no report stays away is in `expiry`.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Key, MapId, Timestamp};
-use embergrid_core::partition::{Change, Entry, Op, Request, View};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Change, Entry, Op, Request, View},
+    store::Record,
+};
+use embergrid_types::{Key, MapId, Timestamp};
 
-use super::effects::is_hidden;
-use super::{Verdict, ensure};
-use crate::grid;
-use crate::payments::{self, COPIED, FORGET_AFTER_MS, LATEST, Payment, SILENT_AFTER_MS};
+use super::{Verdict, effects::is_hidden, ensure};
+use crate::{
+    grid,
+    payments::{self, COPIED, FORGET_AFTER_MS, LATEST, Payment, SILENT_AFTER_MS},
+};
 
 /// The newest event of each card, as the entries of one partition leave it.
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! "Operations on one key are linearizable": whoever may be read at a moment has all that is committed by
 //! then. This looks at every moment in which something is committed, whether or not anybody happens to read.
 
-use embergrid_base::types::NodeId;
 use embergrid_core::partition::{Core, Entry};
+use embergrid_types::NodeId;
 
 use super::{Verdict, ensure};
 use crate::cluster::clock::Clock;

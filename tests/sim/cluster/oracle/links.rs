@@ -7,14 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Epoch, Incarnation, JoinId, NodeId, PartitionId, Position};
-use embergrid_core::catalog::{AdaptiveTimeout, Replica};
-use embergrid_core::partition::{Body, Core, Timing};
-use embergrid_core::worker::PeerMessage;
+use embergrid_catalog::{AdaptiveTimeout, Replica};
+use embergrid_core::{
+    partition::{Body, Core, Timing},
+    worker::PeerMessage,
+};
+use embergrid_types::{Epoch, Incarnation, JoinId, NodeId, PartitionId, Position};
 
 use super::{Verdict, ensure};
-use crate::cluster::channel::ChannelId;
-use crate::cluster::world::PARTITIONS;
+use crate::cluster::{channel::ChannelId, world::PARTITIONS};
 
 /// The oracle's view of all primaries and their backups. All times are true times.
 #[derive(Default)]

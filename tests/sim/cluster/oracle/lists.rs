@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::Key;
+use embergrid_types::Key;
 
 use super::{Verdict, ensure};
 

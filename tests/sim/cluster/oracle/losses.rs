@@ -1,8 +1,8 @@
 //! A partition is given up only when everybody who had its rows has restarted without all of them: nothing
 //! else waives a promise.
 
-use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Configuration, FormerHolder, Replica};
+use embergrid_catalog::{Configuration, FormerHolder, Replica};
+use embergrid_types::PartitionId;
 
 use super::{Oracles, Verdict, ensure};
 

@@ -41,13 +41,14 @@ pub(crate) mod steps;
 mod stored_events;
 pub(crate) mod time;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use embergrid_base::topology::partition_of;
-use embergrid_base::types::{CatalogVersion, Generation, Key, MapId, PartitionId, RequestId, Timestamp};
 use embergrid_core::partition::{Entry, Request, View};
-
+use embergrid_types::{CatalogVersion, Generation, Key, MapId, PartitionId, RequestId, Timestamp};
 pub(crate) use history::{History, Timeline};
 
 use super::target::Item;

@@ -1,6 +1,6 @@
 //! "A migration rejects no write."
 
-use embergrid_base::types::{Class, Error};
+use embergrid_types::{Class, Error};
 
 use super::{Verdict, ensure};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Key, RequestId, SessionId};
 use embergrid_core::partition::{Answer, Answered};
+use embergrid_types::{Key, RequestId, SessionId};
 
 use super::{Verdict, ensure};
 

@@ -11,19 +11,25 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::{BACKFILL, CONTEXT, LABELS_ADMITTED, LABELS_SENT, RowRef, Scalar};
-use embergrid_base::types::Key;
-use embergrid_core::partition::{Change, Entry, View};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Change, Entry, View},
+    store::Record,
+};
+use embergrid_types::Key;
 
 use super::{History, Oracles, Verdict, ensure};
-use crate::cluster::Seen;
-use crate::cluster::origin::{Event, Events};
-use crate::grid;
-use crate::orders::{
-    self, CARD_FEATURES, COPIES, FRAUD_FEATURES, LATENESS_MS, SALES_FEATURES, Setup, TABLE_LABELS, WINDOW_MS,
-    copy_name,
+use crate::{
+    cluster::{
+        Seen,
+        origin::{Event, Events},
+    },
+    grid,
+    orders::{
+        self, CARD_FEATURES, COPIES, FRAUD_FEATURES, LATENESS_MS, SALES_FEATURES, Setup, TABLE_LABELS,
+        WINDOW_MS, copy_name,
+    },
+    purchases::{integer, value},
 };
-use crate::purchases::{integer, value};
 
 /// The columns in which the grid notes its own progress with a row.
 const BOOKKEEPING: [&str; 3] = [BACKFILL, LABELS_SENT, LABELS_ADMITTED];

@@ -3,15 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::types::{JobId, MapId};
-use embergrid_core::catalog::{Invocation, Job, JobTally};
-use embergrid_core::partition::{Change, Entry, Outcome, View};
-use embergrid_core::store::Record;
+use embergrid_catalog::{Invocation, Job, JobTally};
+use embergrid_core::{
+    partition::{Change, Entry, Outcome, View},
+    store::Record,
+};
+use embergrid_types::{JobId, MapId};
 
-use super::history::Rows;
-use super::{Verdict, ensure};
-use crate::grid;
-use crate::processors::{MAPS, READ, REMOVE, SELECTED_BELOW, step_of};
+use super::{Verdict, ensure, history::Rows};
+use crate::{
+    grid,
+    processors::{MAPS, READ, REMOVE, SELECTED_BELOW, step_of},
+};
 
 type RowKey = (MapId, Vec<u8>);
 

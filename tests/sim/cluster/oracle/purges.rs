@@ -7,9 +7,11 @@ use std::{
 };
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{CatalogVersion, Error, MapId, RequestId};
-use embergrid_core::partition::{Answer, Change, Outcome};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Answer, Change, Outcome},
+    store::Record,
+};
+use embergrid_types::{CatalogVersion, Error, MapId, RequestId};
 
 use super::{History, Timeline};
 use crate::cluster::draft::{Done, What};

@@ -2,8 +2,8 @@
 //! when it was looked up, wherever that was. (That there is one order for each key is `linear.rs`, from what
 //! clients saw alone.)
 
-use embergrid_base::types::{MapId, NodeId};
 use embergrid_core::store::Record;
+use embergrid_types::{MapId, NodeId};
 
 use super::{History, Verdict, ensure};
 

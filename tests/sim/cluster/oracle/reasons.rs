@@ -3,12 +3,13 @@
 //! (protocol rule 79).
 
 use embergrid_base::row::RowRef;
-use embergrid_core::partition::Change;
-use embergrid_core::store::{Lineage, Record};
+use embergrid_core::{
+    partition::Change,
+    store::{Lineage, Record},
+};
 
 use super::{Timeline, Verdict, ensure};
-use crate::asked::is_scored;
-use crate::grid;
+use crate::{asked::is_scored, grid};
 
 /// Whether a change is the one that clears a row's mark.
 pub(super) fn is_explanation(change: &Change) -> bool {

@@ -3,8 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{PartitionId, Position};
-use embergrid_core::{catalog::Configuration, partition::Entry};
+use embergrid_catalog::Configuration;
+use embergrid_core::partition::Entry;
+use embergrid_types::{PartitionId, Position};
 
 use super::{Oracles, Verdict, ensure};
 

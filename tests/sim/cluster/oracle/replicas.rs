@@ -1,8 +1,10 @@
 //! After a storm all replicas are equal, and what they hold is what was committed.
 
-use embergrid_base::types::MapId;
-use embergrid_core::partition::Core;
-use embergrid_core::store::{Cursor, Reader, Record};
+use embergrid_core::{
+    partition::Core,
+    store::{Cursor, Reader, Record},
+};
+use embergrid_types::MapId;
 
 use super::{Timeline, Verdict, ensure};
 

@@ -1,8 +1,8 @@
 //! "A planned restart moves no replica" (protocol rule 48), unless a partition could not commit or a second
 //! node fails.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Step};
+use embergrid_catalog::{Catalog, Command, ConfigurationChange, Step};
+use embergrid_types::NodeId;
 
 use super::{Verdict, ensure};
 

@@ -2,14 +2,11 @@
 //! rollback is final (protocol rules 80 and 81).
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::Key;
-use embergrid_core::binding::Compiled;
-use embergrid_core::catalog::{Candidate, Catalog, Command, GuardCounts, RolloutChange, RolloutCommand};
-use embergrid_core::partition::MapView;
-use embergrid_core::store::Record;
+use embergrid_catalog::{Candidate, Catalog, Command, GuardCounts, RolloutChange, RolloutCommand};
+use embergrid_core::{binding::Compiled, partition::MapView, store::Record};
+use embergrid_types::Key;
 
-use super::super::seen::Seen;
-use super::{Verdict, ensure};
+use super::{super::seen::Seen, Verdict, ensure};
 
 /// The candidate, if the canary has this row. The stable revision may serve it too, because simulated models
 /// fail at random.

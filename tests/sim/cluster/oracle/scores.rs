@@ -3,14 +3,18 @@
 //! write that changes no input keeps the score (protocol rule 57).
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{MapId, RowVersion};
-use embergrid_core::catalog::Job;
-use embergrid_core::partition::Change;
-use embergrid_core::store::{Lineage, Record};
+use embergrid_catalog::Job;
+use embergrid_core::{
+    partition::Change,
+    store::{Lineage, Record},
+};
+use embergrid_types::{MapId, RowVersion};
 
 use super::{Timeline, Verdict, ensure, rollouts};
-use crate::asked::{is_scored, keeps_lineage};
-use crate::{grid, payments, purchases, readings};
+use crate::{
+    asked::{is_scored, keeps_lineage},
+    grid, payments, purchases, readings,
+};
 
 /// Checks a write that leaves the input of a score alone; none for any other change.
 pub(super) fn check_kept(of: &Timeline, change: &Change) -> Option<Verdict> {

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{MapId, Position};
-use embergrid_core::feed::{Event, EventKind};
-use embergrid_core::partition::Change;
-use embergrid_core::store::{Parts, Record};
+use embergrid_core::{
+    feed::{Event, EventKind},
+    partition::Change,
+    store::{Parts, Record},
+};
+use embergrid_types::{MapId, Position};
 
 use super::{History, Timeline, Verdict, ensure};
 use crate::cluster::target::Item;

@@ -10,16 +10,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
-use embergrid_core::catalog::{Catalog, Command, Source, Split};
-use embergrid_core::partition::{Change, Entry, RecordOp, View, Watermark, WindowChange};
-use embergrid_core::store::{Parts, Record};
+use embergrid_catalog::{Catalog, Command, Source, Split};
+use embergrid_core::{
+    partition::{Change, Entry, RecordOp, View, Watermark, WindowChange},
+    store::{Parts, Record},
+};
+use embergrid_types::{Key, KeyRef, MapId, Offset, PartitionId, SplitId};
 
 use super::{History, Oracles, Timeline, Verdict, ensure};
-use crate::cluster::topic::{self, Content, Topic, Write};
-use crate::orders;
-use crate::payments::number;
-use crate::readings::{self, EARLIER, LETTERS, RETRIED, SOURCE};
+use crate::{
+    cluster::topic::{self, Content, Topic, Write},
+    orders,
+    payments::number,
+    readings::{self, EARLIER, LETTERS, RETRIED, SOURCE},
+};
 
 /// The name of a split, and an offset.
 type Letter = (String, String);

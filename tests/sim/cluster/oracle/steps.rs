@@ -1,7 +1,7 @@
 //! "Changed only through the control group, by compare-and-set" (protocol rule 1): a step is taken where it
 //! was decided, and nowhere later.
 
-use embergrid_core::catalog::{Configuration, ConfigurationChange};
+use embergrid_catalog::{Configuration, ConfigurationChange};
 
 use super::{Verdict, ensure};
 

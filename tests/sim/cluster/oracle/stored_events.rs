@@ -2,14 +2,14 @@
 //! repeats the event and gets the stored answer, or gets `conflict`. Only history corrects an event.
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Class, RowVersion};
-use embergrid_core::partition::{Answer, Change, Entry, Op, PutMode, Request};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Answer, Change, Entry, Op, PutMode, Request},
+    store::Record,
+};
+use embergrid_types::{Class, RowVersion};
 
-use super::effects::is_hidden;
-use super::{Timeline, Verdict, ensure};
-use crate::asked::keeps_lineage;
-use crate::purchases::value;
+use super::{Timeline, Verdict, effects::is_hidden, ensure};
+use crate::{asked::keeps_lineage, purchases::value};
 
 /// Whether a request writes over a stored event.
 pub(super) fn is_met(of: &Timeline, request: &Request) -> bool {

@@ -1,8 +1,8 @@
 //! One wrong wall clock does not move partition time (protocol rule 55). That expiry and windows go by
 //! partition time is in `effects` and `rolling`.
 
-use embergrid_base::types::Timestamp;
 use embergrid_core::partition::{Change, Entry, WindowChange};
+use embergrid_types::Timestamp;
 
 use super::{Verdict, ensure};
 

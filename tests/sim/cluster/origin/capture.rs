@@ -4,13 +4,17 @@
 //! It stands in for the decoders of `connectors::postgres::source` and `connectors::decode::debezium`.
 
 use embergrid_base::row::Scalar;
-use embergrid_base::types::{Error, Key, Offset, Result};
-use embergrid_core::mapping::{Change, Decoded, Field, Fields, Input, Mapping, Metadata, Old, Writes};
-use embergrid_core::partition::{ReplacementKind, SnapshotKind};
-use embergrid_core::reconciler::{Mapped, Reconciler, RowId, Step, TupleChange, position};
+use embergrid_core::{
+    mapping::{Change, Decoded, Field, Fields, Input, Mapping, Metadata, Old, Writes},
+    partition::{ReplacementKind, SnapshotKind},
+    reconciler::{Mapped, Reconciler, RowId, Step, TupleChange, position},
+};
+use embergrid_types::{Error, Key, Offset, Result};
 
-use super::Transaction;
-use super::table::{Order, RowChange};
+use super::{
+    Transaction,
+    table::{Order, RowChange},
+};
 use crate::orders::{Protocol, Setup};
 
 const METADATA: Metadata<'static> = Metadata::of("origin");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::Key;
+use embergrid_types::Key;
 
 use super::table::{Order, RowChange};
 use crate::orders::{Protocol, Setup};

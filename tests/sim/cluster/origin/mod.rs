@@ -11,16 +11,18 @@ mod capture;
 mod events;
 mod table;
 
-use embergrid_base::types::Timestamp;
 use embergrid_core::mapping::{Decoded, Mapping};
+use embergrid_types::Timestamp;
 
 pub(crate) use self::events::{Event, Events};
 use self::{
     capture::Capture,
     table::{RowChange, Table},
 };
-use crate::dice::Dice;
-use crate::orders::{Protocol, Setup};
+use crate::{
+    dice::Dice,
+    orders::{Protocol, Setup},
+};
 
 /// A committed transaction.
 struct Transaction {

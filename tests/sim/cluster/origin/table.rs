@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Key, KeyRef, Timestamp};
+use embergrid_types::{Key, KeyRef, Timestamp};
 
-use crate::dice::Dice;
-use crate::orders::{DRAFT, LATENESS_MS};
+use crate::{
+    dice::Dice,
+    orders::{DRAFT, LATENESS_MS},
+};
 
 const CARDS: u64 = 24;
 const MERCHANTS: i64 = 32;

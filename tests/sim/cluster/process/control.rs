@@ -1,11 +1,16 @@
 //! A node's part in the control plane: heartbeats, supervision, and the proposals of its primaries.
 
-use embergrid_core::catalog::supervisor::{self, Headroom, MemoryUse};
+use embergrid_catalog::{
+    supervisor,
+    supervisor::{Headroom, MemoryUse},
+};
 use embergrid_core::worker::{self, BatchId, Input, Primaries, supervision};
 
 use super::{Out, Process};
-use crate::cluster::clock::Clock;
-use crate::cluster::control::{Answer, Asker};
+use crate::cluster::{
+    clock::Clock,
+    control::{Answer, Asker},
+};
 
 impl Process {
     /// Passes an input, such as a newer catalog, to the supervision.

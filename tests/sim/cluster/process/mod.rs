@@ -8,36 +8,37 @@ mod shadows;
 mod storage;
 mod workers;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
-use embergrid_base::types::{Error, Incarnation, JoinId, NodeId, Now, PartitionId, SessionId};
-use embergrid_core::catalog::supervisor::Settings;
-use embergrid_core::catalog::{Catalog, Command};
-use embergrid_core::enrich::Incident;
-use embergrid_core::feed::{self, SubscriberId};
-use embergrid_core::filter::RowFilter;
-use embergrid_core::partition::{
-    Core, Difference, Entry, Limits, Origin, Outcome, ProcessorOutput, Proposal, ScoreTask, Ticket, Timing,
-    View, WorkReply,
+use embergrid_catalog::{Catalog, Command, supervisor::Settings};
+use embergrid_core::{
+    feed::{self, SubscriberId},
+    filter::RowFilter,
+    partition::{
+        Core, Difference, Entry, Limits, Origin, Outcome, ProcessorOutput, Proposal, ScoreTask, Ticket,
+        Timing, View, WorkReply,
+    },
+    storage::{RecoveredState, Storage},
+    store::Reader,
+    worker::{
+        self, Effect, Forward, Input, PeerMessage, Primaries, Proposals, Traffic, Worker,
+        supervision::{self, Supervision},
+    },
 };
-use embergrid_core::store::Reader;
-use embergrid_core::worker::supervision::{self, Supervision};
-use embergrid_core::worker::{
-    self, Effect, Forward, Input, PeerMessage, Primaries, Proposals, Traffic, Worker,
-};
+use embergrid_definitions::enrich::Incident;
+use embergrid_types::{Error, Incarnation, JoinId, NodeId, Now, PartitionId, SessionId};
+use overruns::Overruns;
 
 use self::storage::DiskWork;
-use super::channel::ChannelId;
-use super::clock::Clock;
-use super::control::Asker;
-use super::models::{self, Scored};
-use super::oracle::recoveries::OfferedLog;
-use super::oracle::silence::Vigil;
-use super::trace::Trace;
-use super::world::PARTITIONS;
-use embergrid_core::storage::{RecoveredState, Storage};
-use overruns::Overruns;
+use super::{
+    channel::ChannelId,
+    clock::Clock,
+    control::Asker,
+    models::{self, Scored},
+    oracle::{recoveries::OfferedLog, silence::Vigil},
+    trace::Trace,
+    world::PARTITIONS,
+};
 
 /// Enough for a few rows: most feeds are interrupted again and again.
 const FEED_STEPS: u64 = 500;

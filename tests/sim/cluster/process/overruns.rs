@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{PartitionId, Position};
-use embergrid_core::feed::{Delivery, Message, Start, SubscriberId};
-use embergrid_core::partition::Core;
-use embergrid_core::worker::Worker;
+use embergrid_core::{
+    feed::{Delivery, Message, Start, SubscriberId},
+    partition::Core,
+    worker::Worker,
+};
+use embergrid_types::{PartitionId, Position};
 
 /// The subscribers of one node.
 #[derive(Default)]

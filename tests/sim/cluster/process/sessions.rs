@@ -1,8 +1,8 @@
 //! Ids for the sessions that begin at a node, from blocks granted in advance: sessions begin while nobody
 //! leads the control group.
 
-use embergrid_base::types::SessionId;
-use embergrid_core::catalog::{Command, Response};
+use embergrid_catalog::{Command, Response};
+use embergrid_types::SessionId;
 
 use super::{Out, Process};
 use crate::cluster::control::{Answer, Asker};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_core::catalog::{Candidate, GuardCounts};
+use embergrid_catalog::{Candidate, GuardCounts};
 use embergrid_core::partition::{MapView, Served, ServedBy};
 
 /// By binding, revision and step.

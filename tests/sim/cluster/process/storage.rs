@@ -2,12 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, Now};
+use embergrid_catalog::supervisor::DiskUse;
 use embergrid_core::{
-    catalog::supervisor::DiskUse,
     storage::{Journal, PurgeProgress, Storage, Task},
     worker::{Input, LogRead},
 };
+use embergrid_types::{CatalogVersion, Now};
 
 use super::{Message, Process};
 use crate::{cluster::seen::Seen, dice::Dice};

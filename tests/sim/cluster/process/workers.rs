@@ -1,8 +1,10 @@
 //! The workers of a node, and the routing of messages to their mailboxes.
 
-use embergrid_base::types::PartitionId;
-use embergrid_core::storage::RecoveredState;
-use embergrid_core::worker::{Input, LogRead, Refused, Setup, Worker};
+use embergrid_core::{
+    storage::RecoveredState,
+    worker::{Input, LogRead, Refused, Setup, Worker},
+};
+use embergrid_types::PartitionId;
 
 use super::{Message, Process};
 

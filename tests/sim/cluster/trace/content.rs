@@ -1,14 +1,18 @@
 //! Hashes of requests, replies and other messages.
 
-use embergrid_base::types::Error;
-use embergrid_core::feed;
-use embergrid_core::partition::{Op, Request};
-use embergrid_core::store::Record;
-use embergrid_core::worker::Input;
+use embergrid_core::{
+    feed,
+    partition::{Op, Request},
+    store::Record,
+    worker::Input,
+};
+use embergrid_types::Error;
 
 use super::Trace;
-use crate::cluster::draft::{Reply, What};
-use crate::cluster::process::Message;
+use crate::cluster::{
+    draft::{Reply, What},
+    process::Message,
+};
 
 impl Trace {
     pub(super) fn add_row(&mut self, row: Option<&Record>) {

@@ -1,9 +1,11 @@
 //! Hashes of the effects of a node.
 
-use embergrid_base::types::NodeId;
-use embergrid_core::feed;
-use embergrid_core::partition::{Decided, MapView, ProcessorTask, ReasonsTask, ScoreTask, Served};
-use embergrid_core::worker::{Effect, Forward, supervision};
+use embergrid_core::{
+    feed,
+    partition::{Decided, MapView, ProcessorTask, ReasonsTask, ScoreTask, Served},
+    worker::{Effect, Forward, supervision},
+};
+use embergrid_types::NodeId;
 
 use super::Trace;
 use crate::cluster::process::Out;

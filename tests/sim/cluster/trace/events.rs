@@ -1,8 +1,10 @@
 //! Hashes of the events of the scheduler.
 
 use super::Trace;
-use crate::cluster::events::{Arrival, Batch, ClientEvent, ControlEvent, Event, Inner, SubscriberEvent};
-use crate::cluster::stream::{Down, StreamEvent, Up};
+use crate::cluster::{
+    events::{Arrival, Batch, ClientEvent, ControlEvent, Event, Inner, SubscriberEvent},
+    stream::{Down, StreamEvent, Up},
+};
 
 impl Trace {
     pub(crate) fn event(&mut self, now_us: u64, event: &Event) {

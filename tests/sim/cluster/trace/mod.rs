@@ -9,8 +9,10 @@ mod content;
 mod effects;
 mod events;
 
-use std::fmt::{self, Debug, Write as _};
-use std::hash::{Hash, Hasher};
+use std::{
+    fmt::{self, Debug, Write as _},
+    hash::{Hash, Hasher},
+};
 
 use bincode::{enc::write::Writer, error::EncodeError};
 use serde::Serialize;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Command, Job, JobState, JobTask, Map, NewJob};
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{Command, Job, JobTask, Map, NewJob};
+use embergrid_types::{NodeId, PartitionId};
 
-use super::super::clock;
-use super::super::events::Event;
-use super::super::oracle::Verdict;
-use super::World;
+use super::{
+    super::{clock, events::Event, oracle::Verdict},
+    World,
+};
 use crate::{orders, payments, purchases};
 
 impl World {

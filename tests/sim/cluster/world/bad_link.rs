@@ -1,10 +1,12 @@
 //! A link stays down until the cluster has got around it (protocol rules 105 and 106).
 
-use embergrid_base::types::NodeId;
+use embergrid_types::NodeId;
 
 use super::{CHANCES, Event, World};
-use crate::cluster::oracle::{Verdict, ensure};
-use crate::dice::Dice;
+use crate::{
+    cluster::oracle::{Verdict, ensure},
+    dice::Dice,
+};
 
 /// The time limit. It is shorter than the timeout of a learner, so one that is behind the link is noticed.
 const PATIENCE_US: u64 = 9_000_000;

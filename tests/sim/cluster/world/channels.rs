@@ -1,13 +1,17 @@
 //! The messages between workers. Replication travels in order, on channels that stall and break. Frames are
 //! lost and repeated all the same, and fills keep no order. In the worst weather nothing does.
 
-use embergrid_core::partition::{Body, Core, Frame, Part};
-use embergrid_core::worker::{Input, LinkSummary, PeerMessage, Traffic};
+use embergrid_core::{
+    partition::{Body, Core, Frame, Part},
+    worker::{Input, LinkSummary, PeerMessage, Traffic},
+};
 
 use super::World;
-use crate::cluster::channel::{ChannelId, Packet};
-use crate::cluster::events::{Arrival, Event, Inner};
-use crate::cluster::network::Weather;
+use crate::cluster::{
+    channel::{ChannelId, Packet},
+    events::{Arrival, Event, Inner},
+    network::Weather,
+};
 
 impl World {
     pub(super) fn send_to_peer(&mut self, id: ChannelId, traffic: Traffic, message: PeerMessage) {

@@ -1,17 +1,23 @@
 //! What clients call, and what they make of the answers.
 
 use embergrid_base::session::{Answers, Caller};
-use embergrid_base::types::{Class, Error, MapId};
-use embergrid_core::partition::{Op, Outcome};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Op, Outcome},
+    store::Record,
+};
+use embergrid_types::{Class, Error, MapId};
 
-use super::super::clients::{Call, Deed, Desk};
-use super::super::connection::Connection;
-use super::super::draft::{Action, Done, KEY_PATIENCE_US, What};
-use super::super::events::{ClientEvent, Event};
-use super::super::oracle::{Verdict, ensure, purges};
-use super::super::stream::{StreamId, Up};
-use super::World;
+use super::{
+    super::{
+        clients::{Call, Deed, Desk},
+        connection::Connection,
+        draft::{Action, Done, KEY_PATIENCE_US, What},
+        events::{ClientEvent, Event},
+        oracle::{Verdict, ensure, purges},
+        stream::{StreamId, Up},
+    },
+    World,
+};
 use crate::grid;
 
 /// The pause within a burst: less than most scores take.

@@ -2,18 +2,20 @@
 //! replies read (`client::connection`).
 
 use embergrid_base::session::{Answers, Identity, Welcome};
-use embergrid_base::types::{Error, NodeId};
 use embergrid_core::partition::Request;
+use embergrid_types::{Error, NodeId};
 
-use super::super::clock;
-use super::super::connection::{
-    LASTING_US, MAX_CUT_OFF_TICKS, MAX_CUT_US, RECONNECT, TICK_US, Tending, WINDOW,
+use super::{
+    super::{
+        clock,
+        connection::{LASTING_US, MAX_CUT_OFF_TICKS, MAX_CUT_US, RECONNECT, TICK_US, Tending, WINDOW},
+        draft::{Done, Draft, KEY_PATIENCE_US, Reply, Sent},
+        events::{ClientEvent, Event},
+        oracle::{Verdict, acknowledged, ensure, once::ALIAS},
+        stream::{Down, Opener, StreamEvent, StreamId, Up},
+    },
+    World,
 };
-use super::super::draft::{Done, Draft, KEY_PATIENCE_US, Reply, Sent};
-use super::super::events::{ClientEvent, Event};
-use super::super::oracle::{Verdict, acknowledged, ensure, once::ALIAS};
-use super::super::stream::{Down, Opener, StreamEvent, StreamId, Up};
-use super::World;
 
 /// The longest frame that nodes read, as they say.
 const MAX_FRAME_BYTES: usize = 2_048;

@@ -1,11 +1,15 @@
 //! Runs with context: what its oracle is shown of the nodes, and the end of a storm at the memory limit.
 
-use embergrid_base::types::{Class, Error, NodeId, PartitionId};
-use embergrid_core::partition::{Exchange, Origin, Outcome};
-use embergrid_core::worker::Envelope;
+use embergrid_core::{
+    partition::{Exchange, Origin, Outcome},
+    worker::Envelope,
+};
+use embergrid_types::{Class, Error, NodeId, PartitionId};
 
-use super::super::oracle::{Verdict, ensure};
-use super::{PARTITIONS, World};
+use super::{
+    super::oracle::{Verdict, ensure},
+    PARTITIONS, World,
+};
 
 impl World {
     /// A node has taken a step, in which primaries may have begun to serve.

@@ -1,13 +1,17 @@
 //! The control group at work: proposals taken, applied and answered, leaders elected, nodes kept up with the
 //! log.
 
-use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
-use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Response, Step};
+use embergrid_catalog::{Catalog, Command, ConfigurationChange, Response, Step};
+use embergrid_types::{Error, Incarnation, NodeId, PartitionId};
 
-use super::super::control::{Answer, Applied, Asked, Asker};
-use super::super::events::{ControlEvent, Event, Inner};
-use super::super::oracle::{Verdict, balance, heirs, losses, restarts, rollouts, steps};
-use super::World;
+use super::{
+    super::{
+        control::{Answer, Applied, Asked, Asker},
+        events::{ControlEvent, Event, Inner},
+        oracle::{Verdict, balance, heirs, losses, restarts, rollouts, steps},
+    },
+    World,
+};
 
 /// How often somebody looks whether the leader is well.
 const LOOK_EVERY_US: u64 = 40_000;
@@ -228,7 +232,7 @@ impl World {
             let last = self.oracles.of(partition).timeline().entries.last();
             let is_unwritten = was.start.inherited.is_some()
                 && last.is_none_or(|entry| entry.position.generation < was.generation);
-            let is_alive = |replica: &embergrid_core::catalog::Replica| {
+            let is_alive = |replica: &embergrid_catalog::Replica| {
                 let machine = &machines[replica.node.0 as usize - 1];
                 let core = machine.process.as_ref().and_then(|process| process.core(partition));
                 let lacks_generation =

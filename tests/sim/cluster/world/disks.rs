@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
+use embergrid_catalog::{Configuration, Durability, Replica};
 use embergrid_core::{
-    catalog::{Configuration, Durability, Replica},
     partition::LogRange,
     storage::{Options, RecoveredState, Recovery},
 };
+use embergrid_types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
 
 use super::{PARTITIONS, World};
 use crate::{

@@ -3,14 +3,18 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, Job, JobStage, JobTask, NewJob, RebuildScope};
-use embergrid_core::erasure::Subjects;
+use embergrid_catalog::{Command, Job, JobStage, JobTask, NewJob, RebuildScope};
+use embergrid_definitions::erasure::Subjects;
+use embergrid_types::PartitionId;
 
-use super::super::clock;
-use super::super::events::Event;
-use super::super::oracle::{Verdict, erasures, replicas};
-use super::{PARTITIONS, World};
+use super::{
+    super::{
+        clock,
+        events::Event,
+        oracle::{Verdict, erasures, replicas},
+    },
+    PARTITIONS, World,
+};
 use crate::{grid, visits};
 
 impl World {

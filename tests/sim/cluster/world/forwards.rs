@@ -1,14 +1,20 @@
 //! Requests that a primary had not resolved when it handed its role over. They go to the new one, which may
 //! have to hear of that first, and their answers come back the same way.
 
-use embergrid_base::types::{Error, NodeId};
-use embergrid_core::partition::{Origin, Request};
-use embergrid_core::worker::{Forward, Input, Primaries};
+use embergrid_core::{
+    partition::{Origin, Request},
+    worker::{Forward, Input, Primaries},
+};
+use embergrid_types::{Error, NodeId};
 
-use super::super::draft::What;
-use super::super::events::{Arrival, Event, Inner};
-use super::super::owed::{Creditor, Owed};
-use super::World;
+use super::{
+    super::{
+        draft::What,
+        events::{Arrival, Event, Inner},
+        owed::{Creditor, Owed},
+    },
+    World,
+};
 
 /// How long the new primary's node may be behind, and how often it looks.
 const MAX_BEHIND_US: u64 = 1_000_000;

@@ -1,12 +1,13 @@
 //! The storm is over: everything comes back, everybody is answered, all replicas become equal; and then what
 //! was promised is looked for.
 
-use embergrid_base::types::{Key, MapId, NodeId, PartitionId};
-use embergrid_core::partition::Core;
-use embergrid_core::store::Record;
+use embergrid_core::{partition::Core, store::Record};
+use embergrid_types::{Key, MapId, NodeId, PartitionId};
 
-use super::super::oracle::{Verdict, balance, debts, expiry, replicas};
-use super::{PARTITIONS, World};
+use super::{
+    super::oracle::{Verdict, balance, debts, expiry, replicas},
+    PARTITIONS, World,
+};
 use crate::grid;
 
 /// By then, everything is well again.

@@ -1,27 +1,35 @@
 //! Runs the passes of jobs: the same futures that a node polls. Unlike on a node, the passes of an update may
 //! overlap, and go on after their job has stopped: the partition must not depend on them.
 
-use std::collections::BTreeMap;
-use std::future::{poll_fn, ready};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::{
+    collections::BTreeMap,
+    future::{poll_fn, ready},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+};
 
-use embergrid_base::types::{
+use embergrid_catalog::{Command, Job, JobChange, JobPart, JobStage};
+use embergrid_core::{
+    binding::{Compiled, Scores},
+    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
+    partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply},
+    store::{Reader, Record, TableReader},
+    worker::Input,
+};
+use embergrid_types::{
     Backoff, CatalogVersion, Error, Generation, Incarnation, Key, MapId, NodeId, Now, PartitionId, Result,
     Seq,
 };
-use embergrid_core::binding::{Compiled, Scores};
-use embergrid_core::catalog::{Command, Job, JobChange, JobPart, JobStage};
-use embergrid_core::job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow};
-use embergrid_core::partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply};
-use embergrid_core::store::{Reader, Record, TableReader};
-use embergrid_core::worker::Input;
 use parking_lot::Mutex;
 
-use super::super::oracle::{Verdict, scores};
-use super::super::{clock, models};
-use super::{PARTITIONS, World};
+use super::{
+    super::{
+        clock, models,
+        oracle::{Verdict, scores},
+    },
+    PARTITIONS, World,
+};
 
 /// The connection under which jobs are answered.
 pub(super) const JOBS: u32 = 1;

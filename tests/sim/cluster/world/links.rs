@@ -1,7 +1,7 @@
 //! Shows the oracles each primary together with its backups.
 
-use embergrid_base::types::{NodeId, PartitionId};
 use embergrid_core::partition::Core;
+use embergrid_types::{NodeId, PartitionId};
 
 use super::{PARTITIONS, World};
 use crate::cluster::oracle::{Verdict, leases};

@@ -26,34 +26,37 @@ mod streams;
 mod subscribers;
 mod updates;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use embergrid_base::types::{Incarnation, NodeId, PartitionId, SessionId};
-use embergrid_core::catalog::supervisor::Settings;
-use embergrid_core::catalog::{ConnectorSupport, Founding, Node};
-use embergrid_core::feed::SubscriberId;
-use embergrid_core::partition::{Limits, Timing, View};
+use embergrid_catalog::{ConnectorSupport, Durability, Founding, Node, supervisor::Settings};
+use embergrid_core::{
+    feed::SubscriberId,
+    partition::{Limits, Timing, View},
+};
+use embergrid_types::{Incarnation, NodeId, PartitionId, SessionId};
 
-use super::channel::{Channel, ChannelId};
-use super::clients::{self as users, Client};
-use super::clock::Clock;
-use super::connection::WINDOW;
-use super::control::Control;
-use super::draft::KEY_WINDOW_MS;
-use super::events::{ClientEvent, ControlEvent, Event, SubscriberEvent};
-use super::faults::{Ambush, Trouble};
-use super::machine::Machine;
-use super::network::{Network, Place};
-use super::oracle::{Oracles, Verdict, feeds::About};
-use super::owed::Owing;
-use super::seen::Seen;
-use super::stream::{Stream, StreamId};
-use super::subscriber::Subscriber;
-use super::trace::Trace;
-use crate::dice::Dice;
-use crate::{grid, orders, payments, processors, purchases, readings};
-use embergrid_core::catalog::Durability;
+use super::{
+    channel::{Channel, ChannelId},
+    clients::{self as users, Client},
+    clock::Clock,
+    connection::WINDOW,
+    control::Control,
+    draft::KEY_WINDOW_MS,
+    events::{ClientEvent, ControlEvent, Event, SubscriberEvent},
+    faults::{Ambush, Trouble},
+    machine::Machine,
+    network::{Network, Place},
+    oracle::{Oracles, Verdict, feeds::About},
+    owed::Owing,
+    seen::Seen,
+    stream::{Stream, StreamId},
+    subscriber::Subscriber,
+    trace::Trace,
+};
+use crate::{dice::Dice, grid, orders, payments, processors, purchases, readings};
 
 pub(super) const PARTITIONS: u16 = 4;
 /// Nodes that the cluster has at most.

@@ -2,22 +2,30 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, Incarnation, NodeId, PartitionId};
-use embergrid_core::catalog::supervisor::{Headroom, Input};
-use embergrid_core::catalog::{Command, Replica};
-use embergrid_core::partition::Entry;
-use embergrid_core::worker;
-use embergrid_core::worker::supervision::{self, BEACON_EVERY_US};
+use embergrid_catalog::{
+    Command, Replica,
+    supervisor::{Headroom, Input},
+};
+use embergrid_core::{
+    partition::Entry,
+    worker,
+    worker::supervision::{self, BEACON_EVERY_US},
+};
+use embergrid_types::{Error, Incarnation, NodeId, PartitionId};
 
-use super::super::clock;
-use super::super::control::{Answer, Asked, Asker};
-use super::super::events::{Arrival, ControlEvent, Event, Inner};
-use super::super::models;
-use super::super::oracle::{Verdict, copies, leases, restarts, time};
-use super::super::process::{Message, Out, Process, Setup};
-use super::connectors::CONNECTORS;
-use super::jobs::JOBS;
-use super::{PARTITIONS, World};
+use super::{
+    super::{
+        clock,
+        control::{Answer, Asked, Asker},
+        events::{Arrival, ControlEvent, Event, Inner},
+        models,
+        oracle::{Verdict, copies, leases, restarts, time},
+        process::{Message, Out, Process, Setup},
+    },
+    PARTITIONS, World,
+    connectors::CONNECTORS,
+    jobs::JOBS,
+};
 
 /// The polling interval for the workers' deadlines. It is the shortest gap between two wake-ups in a real
 /// node.

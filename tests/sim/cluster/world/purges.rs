@@ -3,12 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{CatalogVersion, MapId, NodeId, PartitionId};
-use embergrid_core::catalog::Command;
+use embergrid_catalog::Command;
+use embergrid_types::{CatalogVersion, MapId, NodeId, PartitionId};
 
-use super::super::machine::Machine;
-use super::super::oracle::{Verdict, purges};
-use super::{PARTITIONS, World};
+use super::{
+    super::{
+        machine::Machine,
+        oracle::{Verdict, purges},
+    },
+    PARTITIONS, World,
+};
 
 impl World {
     /// The operator's turn. Two of three seeds have no purges, so that their logs grow long.

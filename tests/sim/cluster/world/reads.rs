@@ -1,12 +1,16 @@
 //! A read at a node: the row first, and only then a look at the lease. Anything may come between.
 
-use embergrid_base::types::{Error, MapId, NodeId};
 use embergrid_core::store::{Reader, Record};
+use embergrid_types::{Error, MapId, NodeId};
 
-use super::super::draft::What;
-use super::super::events::{Inner, Read};
-use super::super::oracle::{Verdict, errors, reads::Expected};
-use super::World;
+use super::{
+    super::{
+        draft::What,
+        events::{Inner, Read},
+        oracle::{Verdict, errors, reads::Expected},
+    },
+    World,
+};
 
 impl World {
     /// A node begins to carry a read out.

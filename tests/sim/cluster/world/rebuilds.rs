@@ -1,10 +1,9 @@
 //! An operator rebuilds the live windows of the purchases: now and then during the storm, and after it if it
 //! had none or has lost entries.
 
-use embergrid_core::catalog::{Command, JobTask, NewJob, RebuildScope};
+use embergrid_catalog::{Command, JobTask, NewJob, RebuildScope};
 
-use super::super::clock;
-use super::World;
+use super::{super::clock, World};
 use crate::{grid, purchases};
 
 impl World {

@@ -2,14 +2,18 @@
 //! (`server::pipeline::forward`). It is one hop: whoever is asked and is not the primary says so. A batch may
 //! be lost on either way.
 
-use embergrid_base::types::{Error, NodeId};
+use embergrid_types::{Error, NodeId};
 
-use super::super::draft::{Reply, Sent};
-use super::super::events::{Arrival, Batch, Event, Inner};
-use super::super::owed::{Creditor, Passed, Taken};
-use super::super::stream::{Down, StreamId};
-use super::World;
-use super::service::Frame;
+use super::{
+    super::{
+        draft::{Reply, Sent},
+        events::{Arrival, Batch, Event, Inner},
+        owed::{Creditor, Passed, Taken},
+        stream::{Down, StreamId},
+    },
+    World,
+    service::Frame,
+};
 
 /// How long another node may take to answer.
 const WITHIN_US: u64 = 10_000_000;

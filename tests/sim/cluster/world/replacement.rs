@@ -5,11 +5,11 @@ use std::{
     slice,
 };
 
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{
-    ClusterHealth, Member, Observations,
-    voters::{self, Change, Standing},
+use embergrid_catalog::{
+    ClusterHealth, Member, Observations, voters,
+    voters::{Change, Standing},
 };
+use embergrid_types::NodeId;
 
 use super::World;
 use crate::cluster::oracle::Verdict;

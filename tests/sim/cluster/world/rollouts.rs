@@ -1,16 +1,23 @@
 //! Rollouts: an operator tries candidates, and whichever node takes itself for the control leader judges
 //! their steps.
 
-use embergrid_api::resource::rollout::{RolloutAction, RolloutSpec};
-use embergrid_api::resource::{Json, toml_section};
-use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Binding, Candidate, Command, GuardCounts, GuardVerdict};
+use embergrid_api::resource::{
+    Json,
+    rollout::{RolloutAction, RolloutSpec},
+    toml_section,
+};
+use embergrid_catalog::{Binding, Candidate, Command, GuardCounts, GuardVerdict};
+use embergrid_types::NodeId;
 
-use super::super::clock;
-use super::super::control::{Asked, Asker};
-use super::super::events::{ControlEvent, Event};
-use super::super::oracle::{Verdict, rollouts};
-use super::World;
+use super::{
+    super::{
+        clock,
+        control::{Asked, Asker},
+        events::{ControlEvent, Event},
+        oracle::{Verdict, rollouts},
+    },
+    World,
+};
 use crate::grid;
 
 /// A step has too few rows for evidence on the shares of outcomes.

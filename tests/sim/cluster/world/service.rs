@@ -4,18 +4,24 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::session::{Identity, SessionSecret};
-use embergrid_base::types::{Error, NodeId, SessionId};
-use embergrid_core::partition::{Origin, Outcome};
-use embergrid_core::worker::{Input, Primaries};
+use embergrid_core::{
+    partition::{Origin, Outcome},
+    worker::{Input, Primaries},
+};
+use embergrid_types::{Error, NodeId, SessionId};
 
-use super::super::draft::{Done, Reply, Sent, What};
-use super::super::events::{Arrival, Event, Inner, Read};
-use super::super::oracle::{Verdict, moves};
-use super::super::owed::{Creditor, Owed};
-use super::super::places::{is_news, places};
-use super::super::process::Out;
-use super::super::stream::{Down, StreamId, Up};
-use super::World;
+use super::{
+    super::{
+        draft::{Done, Reply, Sent, What},
+        events::{Arrival, Event, Inner, Read},
+        oracle::{Verdict, moves},
+        owed::{Creditor, Owed},
+        places::{is_news, places},
+        process::Out,
+        stream::{Down, StreamId, Up},
+    },
+    World,
+};
 
 /// How long a node may be behind the grant of a session that comes to it, and how often it looks.
 const MAX_BEHIND_US: u64 = 1_000_000;

@@ -1,13 +1,17 @@
 //! Streams between clients and nodes: what is sent on them, and how they stall and break.
 
 use embergrid_base::session::Hello;
-use embergrid_base::types::{Error, NodeId};
+use embergrid_types::{Error, NodeId};
 
-use super::super::connection::CONNECT_US;
-use super::super::events::Event;
-use super::super::oracle::Verdict;
-use super::super::stream::{Down, Opener, Stream, StreamEvent, StreamId, Up};
-use super::{Place, World};
+use super::{
+    super::{
+        connection::CONNECT_US,
+        events::Event,
+        oracle::Verdict,
+        stream::{Down, Opener, Stream, StreamEvent, StreamId, Up},
+    },
+    Place, World,
+};
 
 impl World {
     /// A client says hello to a node.

@@ -6,17 +6,23 @@
 
 use std::collections::VecDeque;
 
-use embergrid_base::types::{Error, NodeId, PartitionId};
-use embergrid_core::fan_in::{self, Request};
-use embergrid_core::feed::{self, Delivery, Start, SubscriberId};
-use embergrid_core::worker::Input;
+use embergrid_core::{
+    fan_in::{self, Request},
+    feed::{self, Delivery, Start, SubscriberId},
+    worker::Input,
+};
+use embergrid_types::{Error, NodeId, PartitionId};
 
-use super::super::events::{Event, Inner, SubscriberEvent};
-use super::super::oracle::Verdict;
-use super::super::process::{self, Message};
-use super::super::subscriber::{CREDITS, Session, Subscriber, Subscription};
-use super::World;
-use super::nodes::HEARTBEAT_EVERY_US;
+use super::{
+    super::{
+        events::{Event, Inner, SubscriberEvent},
+        oracle::Verdict,
+        process::{self, Message},
+        subscriber::{CREDITS, Session, Subscriber, Subscription},
+    },
+    World,
+    nodes::HEARTBEAT_EVERY_US,
+};
 use crate::dice::Dice;
 
 /// The share of broken sessions that the subscription is not told of, in percent.

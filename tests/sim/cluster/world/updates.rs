@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Command, Job, JobChange, JobStage, JobState};
+use embergrid_api::report::job::JobState;
+use embergrid_catalog::{Command, Job, JobChange, JobStage};
+use embergrid_types::PartitionId;
 
-use super::super::events::Event;
-use super::super::oracle::Verdict;
-use super::{PARTITIONS, World};
+use super::{
+    super::{events::Event, oracle::Verdict},
+    PARTITIONS, World,
+};
 use crate::{chain, grid, processors};
 
 fn is_operated(job: &Job) -> bool {

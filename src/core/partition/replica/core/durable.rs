@@ -1,9 +1,7 @@
 //! A replica on a node that keeps rows on disk.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Position, Seq};
 
 use super::{Core, Setup};
 use crate::partition::{

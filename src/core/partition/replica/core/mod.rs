@@ -6,12 +6,12 @@ mod prefetch;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{CatalogVersion, JoinId, KeyUser, MapId, Now, PartitionId, Position};
+use embergrid_catalog::Configuration;
+use embergrid_types::{CatalogVersion, JoinId, KeyUser, MapId, Now, PartitionId, Position};
 
 pub use self::prefetch::PrefetchStep;
 use super::{env::ReplicaEnv, state::ReplicaState};
 use crate::{
-    catalog::Configuration,
     partition::{
         Backlog, Effect, Evicted, Eviction, Input, Limits, Log, LookupMemory, View,
         primary::{Primary, PrimaryState},

@@ -3,7 +3,7 @@
 //! A tick has few writes for each of many partitions, so the end of a replica's log and its sessions are as
 //! cold as its rows. Prefetching the replica itself costs more time than it saves.
 
-use embergrid_base::types::{MapId, Seq, SessionId};
+use embergrid_types::{MapId, Seq, SessionId};
 use smallvec::SmallVec;
 
 use super::Core;

@@ -12,17 +12,15 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{CatalogVersion, MapId, Position, Seq, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{CatalogVersion, MapId, Position, Seq, Timestamp};
+use segment::{ENTRY_BYTES, SEGMENT_BYTES, Segment};
 
 use super::packed::{EntryRef, Handle, PutRef};
 use crate::{
     partition::{Change, Entry, Limits},
     store::{Record, Writer},
 };
-use segment::{ENTRY_BYTES, SEGMENT_BYTES, Segment};
 
 /// A full log has at least about so many segments, so that it loses little with one of them.
 const MIN_SEGMENTS: usize = 16;

@@ -1,12 +1,14 @@
 //! A segment of the retained log: packed entries, one after the other.
 
-use embergrid_base::types::{MapId, Position, Seq};
+use embergrid_types::{MapId, Position, Seq};
 
-use crate::partition::{
-    Entry,
-    replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
+use crate::{
+    partition::{
+        Entry,
+        replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
+    },
+    store::prefetch_range,
 };
-use crate::store::prefetch_range;
 
 /// The size of a segment in a log that is long enough.
 pub(super) const SEGMENT_BYTES: usize = 16 << 10;

@@ -23,15 +23,15 @@ mod tests;
 mod write;
 
 use bytes::Bytes;
-use embergrid_base::types::{CatalogVersion, Fingerprint, MapId, Position};
+use embergrid_types::{CatalogVersion, Fingerprint, MapId, Position};
+pub(crate) use read::{EntryRef, PutRef};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+pub(crate) use write::Packer;
 
 use crate::{
     partition::{Answer, Entry},
     store::Record,
 };
-pub(crate) use read::{EntryRef, PutRef};
-pub(crate) use write::Packer;
 
 /// The longest row that the retained log copies. For a longer one, a handle takes less memory.
 pub(crate) const MAX_INLINE_BYTES: usize = 168;

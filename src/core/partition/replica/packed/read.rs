@@ -1,6 +1,6 @@
 //! Reads packed entries. Malformed bytes give `None`.
 
-use embergrid_base::types::{
+use embergrid_types::{
     CatalogVersion, Epoch, Fingerprint, Generation, MapId, Position, RequestId, RowVersion, Seq, SessionId,
     Timestamp, codec,
 };

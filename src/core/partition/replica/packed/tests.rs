@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use embergrid_base::types::{
+use embergrid_types::{
     CatalogVersion, Epoch, Error, Generation, Key, RequestId, RowVersion, Seq, SessionId, Timestamp, codec,
 };
 use proptest::{collection::vec, option, prelude::*, sample::Index};

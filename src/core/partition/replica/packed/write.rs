@@ -1,6 +1,6 @@
 //! Packs entries.
 
-use embergrid_base::types::{Fingerprint, MapId, Position, RowVersion, codec};
+use embergrid_types::{Fingerprint, MapId, Position, RowVersion, codec};
 use serde::Serialize;
 
 use super::{Details, Handle, MAX_INLINE_BYTES, MAX_NUMBER_BYTES, flag, kind};

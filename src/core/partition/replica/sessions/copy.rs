@@ -1,9 +1,7 @@
 //! Copies of sessions for a learner.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Seq, SessionId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Seq, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{KeptAnswer, Session, Sessions};
@@ -121,11 +119,12 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{RequestId, Seq, SessionId, Timestamp};
+
     use crate::partition::{
         Answered, EvictedSession, Limits,
         replica::sessions::{RequestStatus, SessionCopy, Sessions, tests::answer_to},
     };
-    use embergrid_base::types::{RequestId, Seq, SessionId, Timestamp};
 
     #[test]
     fn a_copy_in_parts_is_the_same() {

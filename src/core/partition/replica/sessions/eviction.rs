@@ -6,10 +6,8 @@
 //! session lasts. Later requests of the session are executed as if nothing had happened, so a client that is
 //! only quiet does not notice.
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Error, RequestId, SessionId},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Error, RequestId, SessionId};
 
 use super::{Session, Sessions};
 use crate::partition::EvictedSession;
@@ -126,13 +124,14 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{Seq, Timestamp};
+
     use super::*;
     use crate::partition::{
         Limits,
         replica::sessions::{RequestStatus, tests::answer_to},
         write::key_locks::OpId,
     };
-    use embergrid_base::types::{Seq, Timestamp};
 
     fn sessions(limit: usize) -> Sessions {
         Sessions::new(&Limits { sessions: limit, ..Limits::default() })

@@ -6,10 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{KeyUser, MapId, RequestId, SessionId, Timestamp},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{KeyUser, MapId, RequestId, SessionId, Timestamp};
 
 use super::{KeptAnswer, Records, Session, Sessions, kept_bytes};
 use crate::partition::{Answer, Answered};
@@ -192,13 +190,14 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_types::{Fingerprint, Seq};
+
     use super::*;
     use crate::partition::{
         Limits,
         replica::sessions::{RequestStatus, tests::answer_to},
         write::key_locks::OpId,
     };
-    use embergrid_base::types::{Fingerprint, Seq};
 
     fn id(key: u64, number: u64) -> RequestId {
         RequestId { session: SessionId::of_key(key), number }

@@ -19,22 +19,21 @@ mod purge;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{CatalogVersion, Error, Fingerprint, MapId, RequestId, Seq, SessionId, Timestamp},
-};
+pub(crate) use copy::Cursor;
+pub use copy::SessionCopy;
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{CatalogVersion, Error, Fingerprint, MapId, RequestId, Seq, SessionId, Timestamp};
+pub(crate) use eviction::EvictionGoal;
+pub(crate) use keys::keyed_bytes_of;
 use serde::{Deserialize, Serialize};
 
 use self::keys::Keys;
-use crate::partition::{
-    Answer, Answered, Limits, int_map::IntMap, sorted_queue::SortedQueue, write::key_locks::OpId,
+use crate::{
+    partition::{
+        Answer, Answered, Limits, int_map::IntMap, sorted_queue::SortedQueue, write::key_locks::OpId,
+    },
+    store::{prefetch_range, prefetch_value},
 };
-use crate::store::{prefetch_range, prefetch_value};
-
-pub(crate) use copy::Cursor;
-pub use copy::SessionCopy;
-pub(crate) use eviction::EvictionGoal;
-pub(crate) use keys::keyed_bytes_of;
 
 /// Ended sessions that are remembered, so that a late request of theirs is not executed.
 const MAX_ENDED: usize = 4_096;
@@ -490,7 +489,7 @@ mod tests {
         assert_eq!(sessions.check(id(3), 0), Ok(()));
         sessions.start(id(3), OpId(1));
         let refusal = sessions.check(id(4), 0).unwrap_err();
-        assert_eq!(refusal.class, embergrid_base::types::Class::Overloaded);
+        assert_eq!(refusal.class, embergrid_types::Class::Overloaded);
         assert_eq!(sessions.check(id(4), 2), Ok(()));
         let mut sessions = self::sessions(99, 100);
         sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));

@@ -3,11 +3,12 @@
 //! An answer loses all data that the store does not have, except the scores and decisions of a row that still
 //! exists. The answer itself stays, so a retry is never executed again.
 
-use embergrid_base::{mutant::Mutant, types::Error};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Purge;
+use embergrid_types::Error;
 
 use super::{KeptAnswer, Session, Sessions};
 use crate::{
-    catalog::Purge,
     partition::{Answer, Op, Outcome, scores::erased::only_scores},
     store::{Record, Writer},
 };

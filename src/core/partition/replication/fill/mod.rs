@@ -26,19 +26,17 @@ mod snapshot;
 
 use std::sync::Arc;
 
-use embergrid_base::types::{MapId, Position, Seq, SessionId, Timestamp};
+use embergrid_types::{MapId, Position, Seq, SessionId, Timestamp};
+pub(crate) use receive::Receiver;
+pub(super) use send::Sender;
 use serde::{Deserialize, Serialize};
+pub(super) use shipping::Shipment;
+pub use snapshot::Snapshot;
 
 use crate::{
     partition::{Cutover, Definitions, Entry, SessionCopy, replica::state::ReplicaState},
     store::Record,
 };
-
-pub(crate) use receive::Receiver;
-
-pub(super) use send::Sender;
-pub(super) use shipping::Shipment;
-pub use snapshot::Snapshot;
 
 /// About how many bytes of rows, answers or entries one part holds. While a node handles a part, its other
 /// work waits.

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Key, MapId, RowVersion, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_types::{Epoch, Key, MapId, RowVersion, Seq};
 
 use super::Part;
 use crate::{
@@ -160,7 +158,7 @@ impl Receiver {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::{CatalogVersion, JoinId, Position, Timestamp};
+    use embergrid_types::{CatalogVersion, JoinId, Position, Timestamp};
 
     use super::*;
     use crate::store::{Parts, Writer};

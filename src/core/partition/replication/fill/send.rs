@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, vec};
 
-use embergrid_base::types::{Epoch, MapId, Position, Seq};
+use embergrid_types::{Epoch, MapId, Position, Seq};
 
 use super::{PART_BYTES, Part, shipping::Shipper};
 use crate::{

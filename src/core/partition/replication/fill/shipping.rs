@@ -7,18 +7,14 @@
 
 use std::{mem, sync::Arc};
 
-use embergrid_base::{
-    mutant::Mutant,
-    types::{Epoch, Position, Seq},
-};
+use embergrid_base::mutant::Mutant;
+use embergrid_catalog::Configuration;
+use embergrid_types::{Epoch, Position, Seq};
 
 use super::{PART_BYTES, Part};
-use crate::{
-    catalog::Configuration,
-    partition::{
-        Entry, LogRange,
-        replica::{log::is_unbroken, state::ReplicaState},
-    },
+use crate::partition::{
+    Entry, LogRange,
+    replica::{log::is_unbroken, state::ReplicaState},
 };
 
 /// The size of a page while the shipping catches up with entries that were written since it began.
@@ -163,7 +159,7 @@ impl Shipment {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::types::JoinId;
+    use embergrid_types::JoinId;
 
     use super::*;
     use crate::partition::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::CatalogVersion;
+use embergrid_types::CatalogVersion;
 
 use super::{Part, Sender};
 use crate::partition::{Entry, replica::state::ReplicaState};

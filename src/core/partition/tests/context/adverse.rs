@@ -1,12 +1,12 @@
 //! Reasons explain the end of the score's range that selects their rows.
 
-use embergrid_api::resource::reasons::Adverse::{self, High, Low};
+use embergrid_api::resource::{
+    binding::BindingFile,
+    reasons::Adverse::{self, High, Low},
+};
 
 use super::*;
-use crate::{
-    binding::{admit, describe_reasons},
-    catalog::BindingFile,
-};
+use crate::binding::{admit, describe_reasons};
 
 const MODEL: &str = "model = 'fraud@champion'\noutputs = { risk = 'p[0]' }\n";
 

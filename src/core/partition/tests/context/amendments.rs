@@ -1,16 +1,14 @@
 //! Rules 59 and 78: in a state map, a write that changes an input is decided on fresh context, and any other
 //! keeps what was decided.
 
-use embergrid_base::types::{Epoch, JobId};
+use embergrid_catalog::{JobTask, NewJob, RowUpdate, UpdateMode};
+use embergrid_types::{Epoch, JobId};
 
 use super::{
     decisions::{MODEL, binding},
     *,
 };
-use crate::{
-    catalog::{JobTask, NewJob, RowUpdate, UpdateMode},
-    partition::{JobBatch, JobWork, Origin, Ticket},
-};
+use crate::partition::{JobBatch, JobWork, Origin, Ticket};
 
 pub(crate) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
 

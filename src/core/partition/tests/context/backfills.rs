@@ -2,21 +2,19 @@
 
 use std::num::NonZeroI64;
 
-use embergrid_base::{
-    row::{ADMITTED, LABELS_ADMITTED},
-    types::RowVersion,
-};
+use embergrid_base::row::{ADMITTED, LABELS_ADMITTED};
+use embergrid_catalog::{JobChange, JobTask, NewJob};
+use embergrid_definitions::rolling::Horizons;
+use embergrid_types::RowVersion;
 
 use super::*;
 use crate::{
-    catalog::{JobChange, JobTask, NewJob},
     job::{
         replay::{results, windows::WindowReplay},
         seed::send_events,
         tests::{Recorder, finish},
     },
     partition::{Barrier, JobBatch, JobWork, Origin, ReplayMode, Ttl, WorkReply},
-    rolling::Horizons,
     store::TableReader,
 };
 

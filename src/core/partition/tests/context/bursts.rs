@@ -1,10 +1,11 @@
 //! Rule 92: a read counts the pending events.
 
-use embergrid_base::types::{Epoch, JoinId, NodeId};
+use embergrid_catalog::{Configuration, Replica};
+use embergrid_definitions::rolling::RowId;
+use embergrid_types::{Epoch, JoinId, NodeId};
 
 use super::*;
-use crate::catalog::{Configuration, Replica};
-use crate::partition::{JobBatch, JobWork, Origin, Read, RowId};
+use crate::partition::{JobBatch, JobWork, Origin, Read};
 
 impl Payments {
     /// The read of a payment at another primary of this partition, which is never delivered.

@@ -1,7 +1,8 @@
 //! Rule 68: computed columns follow their inputs, and refuse no write.
 
+use embergrid_definitions::expr::MAX_ROW_STEPS;
+
 use super::*;
-use crate::expr::MAX_ROW_STEPS;
 
 #[test]
 fn computed_columns_read_context_and_each_other_and_follow_a_correction() {

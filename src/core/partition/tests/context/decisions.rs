@@ -1,11 +1,11 @@
 //! Rule 78: a write is decided once, and a missing value is not false.
 
-use embergrid_base::types::{Epoch, Error};
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_types::{Epoch, Error};
 
 use super::*;
 use crate::{
     binding::{Score, ScoreValue, admit},
-    catalog::BindingFile,
     partition::{Outcome, Ticket, tests::bench::job_batch},
 };
 

@@ -2,15 +2,14 @@
 
 use std::cell::RefCell;
 
+use embergrid_api::resource::{Resource, Source, toml_file};
+use embergrid_base::row::Kind;
+use embergrid_catalog::{Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named};
+use embergrid_types::{Class, NodeId, Result, Timestamp};
+
 use crate::{
     binding::admit,
-    catalog::{Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named},
     partition::{MapView, tests::bench::model},
-};
-use embergrid_api::resource::{Resource, Source, toml_file};
-use embergrid_base::{
-    row::Kind,
-    types::{Class, NodeId, Result, Timestamp},
 };
 
 /// `payments` sorts before the maps that it looks up.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{CatalogVersion, NodeId};
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_types::{CatalogVersion, NodeId};
 
 use super::{bench::numbered, *};
-use crate::{catalog::WhenFull, partition::Delivery};
+use crate::partition::Delivery;
 
 impl Payments {
     /// A payment reads its context, and is appended. Returns the messages that follow.

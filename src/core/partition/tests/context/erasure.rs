@@ -3,8 +3,11 @@
 
 use std::future::ready;
 
-use embergrid_api::report::erasure::ErasureCounts;
-use embergrid_base::types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result};
+use embergrid_api::{report::erasure::ErasureCounts, resource::binding::BindingFile};
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_catalog::{Job, JobChange, JobPart, JobTask, NewJob};
+use embergrid_definitions::{erasure::Subjects, rolling::Tag};
+use embergrid_types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result};
 use parking_lot::Mutex;
 
 use super::{
@@ -13,11 +16,8 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Scores},
-    catalog::{BindingFile, Job, JobChange, JobPart, JobTask, NewJob, WhenFull},
-    erasure::Subjects,
     job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
-    rolling::Tag,
     store::Reader,
 };
 

@@ -1,8 +1,10 @@
 //! Rule 66: a label counts once, at the time when it became known.
 
-use super::*;
-use crate::{expr::MAX_ROW_STEPS, rolling::MAX_AHEAD_MS};
 use embergrid_api::resource::map::MapSpec;
+use embergrid_base::row::enrichment::MAX_AHEAD_MS;
+use embergrid_definitions::expr::MAX_ROW_STEPS;
+
+use super::*;
 
 pub(super) const FRAUD: (&str, Scalar<'_>) = ("is_fraud", Scalar::Bool(true));
 

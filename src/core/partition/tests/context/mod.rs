@@ -25,15 +25,13 @@ mod turns;
 use std::sync::Arc;
 
 use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema, Writer},
-    types::{Key, KeyRef, MapId, PartitionId, Timestamp},
-};
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema, Writer};
+use embergrid_catalog::{Catalog, Command};
+use embergrid_definitions::expr::{Scope, Update};
+use embergrid_types::{Key, KeyRef, MapId, PartitionId, Timestamp};
 
 use super::bench::{self, Bench, WALL};
 use crate::{
-    catalog::{Catalog, Command},
-    expr::{Scope, Update},
     partition::{Body, Effect, Exchange, Input, Limits, Op, Outcome, PutMode, Request, View},
     store::Record,
 };

@@ -1,9 +1,9 @@
 //! The origins of the values of `first`, `last` and `sequence` (protocol rule 95).
 
 use embergrid_base::row::{RowRef, Scalar};
+use embergrid_definitions::rolling::Tag;
 
 use super::{Payments, ROLLING, SALES};
-use crate::rolling::Tag;
 
 pub(super) const LAST_SHOP: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nlateness = '2s'\n\
     features = [{ name = 'last_shop', agg = 'last', of = 'shop', over = '10s' }]\n";

@@ -1,6 +1,6 @@
 //! Rules 59 to 61: a write reads its context between its admission and its scores.
 
-use embergrid_base::types::{CatalogVersion, Epoch, Generation};
+use embergrid_types::{CatalogVersion, Epoch, Generation};
 
 use super::{super::rolling::binding, *};
 use crate::partition::ReadId;

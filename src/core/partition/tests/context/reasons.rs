@@ -1,11 +1,12 @@
 //! Rule 79: reasons follow in an entry of their own, by the revision that has served the row.
 
-use embergrid_base::types::{Epoch, Error};
+use embergrid_api::resource::binding::BindingFile;
+use embergrid_catalog::kind_named;
+use embergrid_types::{Epoch, Error};
 
 use super::*;
 use crate::{
     binding::compile_to_explain,
-    catalog::{BindingFile, kind_named},
     partition::{Outcome, Ticket},
 };
 

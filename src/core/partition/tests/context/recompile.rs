@@ -1,7 +1,8 @@
 //! The maps that consecutive views share.
 
-use super::*;
 use embergrid_api::resource::map::MapSpec;
+
+use super::*;
 
 #[test]
 fn a_catalog_change_recompiles_only_the_maps_that_depend_on_it() {

@@ -2,6 +2,7 @@
 //! anything else.
 
 use embergrid_base::row::{CORRECTED, Patcher};
+use embergrid_catalog::UpdateMode;
 
 use super::{
     amendments::LISTED,
@@ -9,7 +10,7 @@ use super::{
     labels::{FRAUD, assert_refused},
     *,
 };
-use crate::{catalog::UpdateMode, partition::redact_error};
+use crate::partition::redact_error;
 
 const EVENTS: &str = "events = true\n";
 

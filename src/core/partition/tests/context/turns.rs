@@ -1,9 +1,7 @@
 //! Rule 93: the rows of a batch read and count in their order.
 
-use embergrid_base::{
-    load::assign_turns,
-    types::{CatalogVersion, Offset, SplitId},
-};
+use embergrid_base::load::assign_turns;
+use embergrid_types::{CatalogVersion, Offset, SplitId};
 
 use super::{bench::numbered, *};
 use crate::partition::{Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView};

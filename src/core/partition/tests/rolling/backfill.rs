@@ -1,15 +1,14 @@
 //! Rule 36: a feature that is added is null until its backfill.
 
 use embergrid_base::row::CREATED;
+use embergrid_catalog::{
+    JobStage,
+    JobStage::{Replay, Seed},
+    JobTask,
+};
 
 use super::{passes::Running, *};
-use crate::{
-    catalog::{
-        JobStage::{self, Replay, Seed},
-        JobTask,
-    },
-    job::Pass,
-};
+use crate::job::Pass;
 
 impl Payments {
     fn begin_backfill(&mut self, stage: JobStage) -> Running {

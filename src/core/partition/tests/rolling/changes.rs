@@ -1,6 +1,6 @@
 //! Rules 97 and 98: replacements, and the sweep of a resync.
 
-use embergrid_base::types::{CatalogVersion, Class, Offset, SplitId};
+use embergrid_types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{

@@ -1,13 +1,13 @@
 //! Rolling features are added and retired, and never changed (protocol rules 36 and 52).
 
-use embergrid_api::resource::Outcome;
-use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
+use embergrid_api::{report::job::JobState, resource::Outcome};
+use embergrid_catalog::{
+    Catalog, ChangeSet, Command, JobChange, JobPart, JobTally, JobTask, NewJob, Response,
+};
+use embergrid_types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,
-    catalog::{
-        Catalog, ChangeSet, Command, JobChange, JobPart, JobState, JobTally, JobTask, NewJob, Response,
-    },
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},

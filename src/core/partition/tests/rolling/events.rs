@@ -1,9 +1,9 @@
 //! Rules 27, 28 and 31 to 33: what is an event, and what it counts.
 
 use embergrid_base::row::CREATED;
+use embergrid_definitions::expr::{Scope, Update};
 
 use super::*;
-use crate::expr::{Scope, Update};
 
 #[test]
 fn an_event_counts_the_earlier_ones_of_its_entity_in_a_half_open_window() {

@@ -20,16 +20,14 @@ mod verify;
 
 use std::sync::Arc;
 
-use embergrid_api::resource::map::MapSpec;
-use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema},
-    types::{Epoch, Error, Key, KeyRef, MapId, Result, Seq, Timestamp},
-};
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
+use embergrid_catalog::Command;
+use embergrid_types::{Epoch, Error, Key, KeyRef, MapId, Result, Seq, Timestamp};
 
 use super::bench::{self, Bench, WALL, numbered};
 use crate::{
     binding::{Score, ScoreValue},
-    catalog::{BindingFile, Command},
     partition::{Body, Effect, Input, Limits, Op, PutMode, Request, Ticket, Ttl, View},
     store::Record,
 };

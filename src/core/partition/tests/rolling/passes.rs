@@ -6,13 +6,13 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_base::types::{Backoff, CatalogVersion, Now, PartitionId};
+use embergrid_catalog::{Job, JobPart, JobStage, JobTask};
+use embergrid_types::{Backoff, CatalogVersion, Now, PartitionId};
 use parking_lot::Mutex;
 
 use super::*;
 use crate::{
     binding::{Compiled, Scores},
-    catalog::{Job, JobPart, JobStage, JobTask},
     job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::Recorder},
     partition::{Barrier, JobBatch, JobWork, MapView, Origin, WorkReply},
     store::{Reader, TableReader},

@@ -2,10 +2,10 @@
 
 use std::num::NonZeroU64;
 
-use embergrid_base::types::{NodeId, Precedence};
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_types::{NodeId, Precedence};
 
 use super::*;
-use crate::catalog::WhenFull;
 
 /// A payment with the tokens of its predecessor and of itself; 0 is none.
 fn chained(map: &mut Payments, row: &str, ms: i64, [after, token]: [u64; 2]) -> Vec<String> {

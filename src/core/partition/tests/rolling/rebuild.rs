@@ -1,8 +1,9 @@
 //! Rule 91 for the map's own entity. The simulator and the cluster's tests rebuild sections.
 
+use embergrid_catalog::{JobPart, JobStage, JobTask, RebuildScope};
+
 use super::{passes::Running, *};
 use crate::{
-    catalog::{JobPart, JobStage, JobTask, RebuildScope},
     job::Pass,
     partition::{JobBatch, JobWork, Origin},
 };

@@ -1,13 +1,12 @@
 //! Rule 67: history is seeded once, and replayed in the order of its times.
 
-use embergrid_base::{
-    row::CONTEXT,
-    types::{Class, JobId, NodeId, PartitionId, RowVersion},
-};
+use embergrid_api::report::job::JobState;
+use embergrid_base::row::CONTEXT;
+use embergrid_catalog::{JobChange, JobPart, JobStage, JobTally, JobTask, NewJob};
+use embergrid_types::{Class, JobId, NodeId, PartitionId, RowVersion};
 
 use super::*;
 use crate::{
-    catalog::{JobChange, JobPart, JobStage, JobState, JobTally, JobTask, NewJob},
     job::{
         replay::{results, windows::WindowReplay},
         seed::send_events,

@@ -1,12 +1,12 @@
 //! Rules 31, 60 and 63 for a primary whose messages to other partitions are never answered.
 
-use embergrid_base::types::JoinId;
+use embergrid_catalog::Configuration;
+use embergrid_types::JoinId;
 
 use super::{
     replay::{PEERS, with_peers},
     *,
 };
-use crate::catalog::Configuration;
 
 impl Payments {
     /// A write that has an event for another entity, and reads nothing. Its reply waits for a second.

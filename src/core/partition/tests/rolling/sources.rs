@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{CatalogVersion, Error, MapId, Offset, SplitId};
+use embergrid_types::{CatalogVersion, Error, MapId, Offset, SplitId};
 
 use super::{
     Payments,

@@ -1,12 +1,10 @@
 //! Verification of the map's own entity. The cluster's tests verify sections.
 
 use embergrid_api::report::verification::Check;
+use embergrid_catalog::{Findings, JobStage, JobTask, RebuildScope};
 
 use super::{passes::Running, *};
-use crate::{
-    catalog::{Findings, JobStage, JobTask, RebuildScope},
-    partition::{JobBatch, JobWork, Origin, Rebuild, RebuiltState},
-};
+use crate::partition::{JobBatch, JobWork, Origin, Rebuild, RebuiltState};
 
 impl Payments {
     fn begin_verification(&mut self, stage: JobStage, sample: f64) -> Running {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_types::{Class, Error, RequestId, RowVersion, SchemaId, SessionId};
+
 use super::{History, dice::Dice};
 use crate::partition::{
     Op, Origin, Outcome, PutMode, Request, Ttl,
     tests::bench::{self, *},
 };
-use embergrid_base::types::{Class, Error, RequestId, RowVersion, SchemaId, SessionId};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 const OUTSTANDING: usize = 4;

@@ -3,11 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{
-    catalog::{Configuration, Replica},
-    partition::{Proposal, Timing},
-};
-use embergrid_base::types::{Epoch, Generation, JoinId, NodeId};
+use embergrid_catalog::{Configuration, Replica};
+use embergrid_types::{Epoch, Generation, JoinId, NodeId};
+
+use crate::partition::{Proposal, Timing};
 
 /// The control group.
 pub(crate) struct Control {

@@ -1,10 +1,12 @@
 //! Rules 23, 24 and 108: a new primary serves before it has looked at its rows, and nobody reads those that
 //! have expired meanwhile.
 
+use embergrid_definitions::expr::StepBudget;
+
 use super::*;
 use crate::{
-    expr::StepBudget,
-    feed::{self, Start, SubscriberId},
+    feed,
+    feed::{Start, SubscriberId},
     filter::RowFilter,
     partition::PutMode,
 };

@@ -59,7 +59,7 @@ fn a_subscription_ends_with_the_role_of_its_primary() {
     cluster.command(Command::Promote(NodeId(2)));
     cluster.configure_all();
     let [Delivery::End(_, error)] = &cluster.events[..] else { panic!("{:?}", cluster.events) };
-    assert_eq!(error.class, embergrid_base::types::Class::NotPrimary);
+    assert_eq!(error.class, embergrid_types::Class::NotPrimary);
 }
 
 /// Whether a heartbeat of the first node names the subscriber's partition.

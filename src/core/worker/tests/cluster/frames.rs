@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_types::{RequestId, RowVersion, SessionId};
+
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
     partition::{Op, PutMode, Ttl},
 };
-use embergrid_base::types::{RequestId, RowVersion, SessionId};
 
 /// The variants that frames can hold: bodies, parts, verdicts, changes, answers.
 const NAMES: [&str; 24] = [

@@ -1,12 +1,13 @@
 //! Rule 18: the primary's role goes to a backup without a wait, and nobody is refused for it.
 
+use embergrid_types::SessionId;
+
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
     partition::{PutMode, RoleKind},
     store::NotServing,
 };
-use embergrid_base::types::SessionId;
 
 const NOTHING: [&str; 0] = [];
 

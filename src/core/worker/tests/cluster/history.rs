@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use embergrid_types::{Error, Generation, MapId, RequestId};
+
 use crate::{
     partition::{Answer, Entry, Outcome},
     store::Record,
 };
-use embergrid_base::types::{Error, Generation, MapId, RequestId};
 
 /// The one history, as the replicas publish it.
 #[derive(Default)]

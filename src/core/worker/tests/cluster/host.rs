@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use embergrid_catalog::{Catalog, Configuration};
+use embergrid_types::{Generation, Incarnation, NodeId, Now, PlacementVersion, Timestamp};
+
 use super::PARTITION;
 use crate::{
-    catalog::{Catalog, Configuration},
     partition::{Core, Frame, Limits, Timing, View, tests::bench::WALL},
     store::Reader,
     worker::{Effect, Input, Setup, Worker},
 };
-use embergrid_base::types::{Generation, Incarnation, NodeId, Now, PlacementVersion, Timestamp};
 
 pub(crate) struct Host {
     pub(crate) node: NodeId,

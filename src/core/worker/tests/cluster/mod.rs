@@ -26,6 +26,7 @@ mod unions;
 use std::sync::Arc;
 
 pub(crate) use control::{Command, Control};
+use embergrid_types::{Epoch, Error, Generation, JoinId, MapId, NodeId, PartitionId};
 pub(crate) use history::History;
 pub(crate) use host::Host;
 
@@ -39,7 +40,6 @@ use crate::{
     store::{NotServing, Record},
     worker::{self, Effect, Forward, Input, Refused},
 };
-use embergrid_base::types::{Epoch, Error, Generation, JoinId, MapId, NodeId, PartitionId};
 
 /// The only one that there is.
 pub(crate) const PARTITION: PartitionId = PartitionId(0);

@@ -1,11 +1,12 @@
 //! Rule 5: a backup becomes the primary, and everything that was acknowledged is still there.
 
+use embergrid_types::Class;
+
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
     partition::RoleKind,
 };
-use embergrid_base::types::Class;
 
 const NOTHING: [&str; 0] = [];
 

@@ -4,7 +4,8 @@ mod operations;
 
 use std::{collections::BTreeMap, mem};
 
-use embergrid_base::{row::Scalar, types::Error};
+use embergrid_base::row::Scalar;
+use embergrid_types::Error;
 
 use super::{
     BatchRow, LaneMask, Program,

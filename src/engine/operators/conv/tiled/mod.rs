@@ -10,6 +10,8 @@ mod winograd;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use aligned_vec::{AVec, avec};
+use layout::{Finish, Layout};
+use planes::Planes;
 use pulp::{Arch, Simd, WithSimd};
 
 use super::{
@@ -17,8 +19,6 @@ use super::{
     Shapes,
     filters::{Block, WIDE, blocks, lanes},
 };
-use layout::{Finish, Layout};
-use planes::Planes;
 
 /// The minimum number of channels at which Winograd's saved multiplications outweigh its extra additions.
 const LEAST: usize = 4;

@@ -7,14 +7,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{Epoch, Generation, PartitionId};
-use embergrid_core::enrich::Enricher;
 use embergrid_core::partition::{Core, RoleKind};
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::{Epoch, Generation, PartitionId};
 
-use super::super::{History, Verdict, ensure, errors};
-use super::windows::key_of;
-use crate::cluster::Seen;
-use crate::purchases::{Purchase, SERIES, Series, integer, weight};
+use super::{
+    super::{History, Verdict, ensure, errors},
+    windows::key_of,
+};
+use crate::{
+    cluster::Seen,
+    purchases::{Purchase, SERIES, Series, integer, weight},
+};
 
 /// No pending event times out, and no turn is overdue, within so many microseconds, however the clocks drift.
 const PENDING_US: u64 = 4_000_000;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Key, KeyRef};
-use embergrid_core::enrich::Enricher;
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::{Key, KeyRef};
 
 use super::super::{History, Verdict, ensure, errors};
 use crate::purchases::{integer, value};

@@ -12,23 +12,29 @@ mod replayed;
 mod rows;
 mod windows;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use embergrid_base::row::RowRef;
-use embergrid_base::types::{Generation, Key, PartitionId, Position, RequestId, Seq};
-use embergrid_core::enrich::Enricher;
-use embergrid_core::partition::{Change, Core, Entry, Outcome, View, WindowChange};
-use embergrid_core::store::Record;
-
-use super::{History, Oracles, Verdict, ensure, replicas};
-use crate::cluster::Seen;
-use crate::grid;
-use crate::purchases::{self, SERIES, integer};
 use bursts::Bursts;
+use embergrid_base::row::RowRef;
+use embergrid_core::{
+    partition::{Change, Core, Entry, Outcome, View, WindowChange},
+    store::Record,
+};
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::{Generation, Key, PartitionId, Position, RequestId, Seq};
 use lookups::Customers;
 use replayed::Replays;
 use windows::Events;
+
+use super::{History, Oracles, Verdict, ensure, replicas};
+use crate::{
+    cluster::Seen,
+    grid,
+    purchases::{self, SERIES, integer},
+};
 
 /// The purchases and the customers of all partitions and generations.
 pub(crate) struct Ledger {

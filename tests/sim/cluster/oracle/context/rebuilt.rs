@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::{RowRef, Scalar};
-use embergrid_base::types::{Key, KeyRef, SchemaId, Timestamp};
 use embergrid_core::partition::Core;
+use embergrid_types::{Key, KeyRef, SchemaId, Timestamp};
 
-use super::super::{Oracles, Verdict, ensure, replicas};
-use super::{Ledger, rows::since};
+use super::{
+    super::{Oracles, Verdict, ensure, replicas},
+    Ledger,
+    rows::since,
+};
 use crate::purchases::{SERIES, integer, value, weight};
 
 impl Oracles {

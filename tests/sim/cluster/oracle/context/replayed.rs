@@ -8,13 +8,15 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::{ADMITTED, CREATED, LABELS_ADMITTED, RowRef};
-use embergrid_base::types::{JobId, Key, PartitionId};
-use embergrid_core::catalog::Job;
-use embergrid_core::enrich::Enricher;
+use embergrid_catalog::Job;
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::{JobId, Key, PartitionId};
 
 use super::super::{History, Oracles, Verdict, ensure};
-use crate::cluster::Seen;
-use crate::purchases::{self, SERIES, Series, integer, value};
+use crate::{
+    cluster::Seen,
+    purchases::{self, SERIES, Series, integer, value},
+};
 
 /// The events of all rows, as a replay finds them.
 #[derive(Default)]

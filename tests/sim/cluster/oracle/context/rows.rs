@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::row::{RowRef, Scalar, enrichment::ContextStatus};
-use embergrid_base::types::SchemaId;
-use embergrid_core::enrich::Enricher;
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::SchemaId;
 
 use super::super::{History, Verdict, ensure};
 use crate::purchases::{SERIES, Series, integer, label_changes, value};

@@ -8,17 +8,23 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::RowRef;
-use embergrid_base::types::{
+use embergrid_core::{
+    partition::{Core, Entry},
+    store::Record,
+};
+use embergrid_definitions::enrich::Enricher;
+use embergrid_types::{
     Epoch, Generation, Key, KeyRef, PartitionId, Position, RowVersion, SchemaId, Seq, Timestamp,
 };
-use embergrid_core::enrich::Enricher;
-use embergrid_core::partition::{Core, Entry};
-use embergrid_core::store::Record;
 
-use super::super::{History, Verdict, ensure, errors, replicas};
-use super::rows::since;
-use crate::cluster::Seen;
-use crate::purchases::{DIGITS, SERIES, Series, integer, label_changes, weight};
+use super::{
+    super::{History, Verdict, ensure, errors, replicas},
+    rows::since,
+};
+use crate::{
+    cluster::Seen,
+    purchases::{DIGITS, SERIES, Series, integer, label_changes, weight},
+};
 
 /// The committed events of all series.
 #[derive(Default)]

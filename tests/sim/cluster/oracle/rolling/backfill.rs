@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_base::types::{Seq, Timestamp};
-use embergrid_core::partition::Entry;
-use embergrid_core::store::Record;
+use embergrid_core::{partition::Entry, store::Record};
+use embergrid_types::{Seq, Timestamp};
 
-use super::windows::{Values, agree, complete, expected, nulls, stored};
-use super::{AHEAD_MS, Ledger, Verdict, created, ensure};
+use super::{
+    AHEAD_MS, Ledger, Verdict, created, ensure,
+    windows::{Values, agree, complete, expected, nulls, stored},
+};
 use crate::payments::{self, LATENESS_MS, Payment};
 
 /// The rows that a job has read.

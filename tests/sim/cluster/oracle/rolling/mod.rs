@@ -9,19 +9,25 @@ mod backfill;
 mod reads;
 mod windows;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use backfill::Snapshot;
 use embergrid_base::row::{CREATED, RowRef, Schema};
-use embergrid_base::types::{Key, KeyRef, Seq};
-use embergrid_core::partition::{Change, Entry, Op, Request, View, WindowChange};
-use embergrid_core::store::Record;
+use embergrid_core::{
+    partition::{Change, Entry, Op, Request, View, WindowChange},
+    store::Record,
+};
+use embergrid_types::{Key, KeyRef, Seq};
+use windows::{agree, complete, expected, in_time, is_too_late, nulls, stored};
 
 use super::{Verdict, ensure};
-use crate::cluster::Seen;
-use crate::payments::{self, LATENESS_MS, Payment, STAGES, number};
-use backfill::Snapshot;
-use windows::{agree, complete, expected, in_time, is_too_late, nulls, stored};
+use crate::{
+    cluster::Seen,
+    payments::{self, LATENESS_MS, Payment, STAGES, number},
+};
 
 /// How far an event may be ahead of partition time.
 const AHEAD_MS: i64 = 60_000;

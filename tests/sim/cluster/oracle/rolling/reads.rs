@@ -1,11 +1,13 @@
 //! A dry run and a read of features count the events that were committed at some moment of the call (rule
 //! 29).
 
-use embergrid_base::types::{Key, Seq};
 use embergrid_core::partition::{Op, Outcome};
+use embergrid_types::{Key, Seq};
 
-use super::windows::{Values, stored};
-use super::{Card, Ledger, Verdict, card_in, created, ensure};
+use super::{
+    Card, Ledger, Verdict, card_in, created, ensure,
+    windows::{Values, stored},
+};
 use crate::payments::{Payment, STAGES};
 
 impl Ledger {

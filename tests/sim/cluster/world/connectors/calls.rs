@@ -1,13 +1,17 @@
 //! The calls of a source to the primaries (`connectors::source::calls`). A call or its reply may be lost, and
 //! a call that has timed out may still take effect.
 
-use embergrid_base::types::{Error, Generation, Key, MapId, NodeId, Offset, PartitionId, SplitId};
-use embergrid_core::partition::{Origin, Watermark, WorkReply};
-use embergrid_core::store::Record;
-use embergrid_core::worker::Input;
+use embergrid_core::{
+    partition::{Origin, Watermark, WorkReply},
+    store::Record,
+    worker::Input,
+};
+use embergrid_types::{Error, Generation, Key, MapId, NodeId, Offset, PartitionId, SplitId};
 
-use crate::cluster::events::{Arrival, Event, Inner};
-use crate::cluster::world::World;
+use crate::cluster::{
+    events::{Arrival, Event, Inner},
+    world::World,
+};
 
 /// The connection under which sources are answered.
 pub(in crate::cluster::world) const CONNECTORS: u32 = 2;

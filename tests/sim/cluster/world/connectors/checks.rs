@@ -1,13 +1,17 @@
 //! The inputs of the oracles of sources and sinks.
 
-use embergrid_base::types::{MapId, PartitionId};
-use embergrid_core::catalog::{Catalog, Command, Source};
+use embergrid_catalog::{Catalog, Command, Source};
 use embergrid_core::partition::Entry;
+use embergrid_types::{MapId, PartitionId};
 
-use crate::cluster::oracle::{Timeline, Verdict, sinks::Mirror, sources};
-use crate::cluster::target::{Item, Transaction};
-use crate::cluster::world::{PARTITIONS, World};
-use crate::readings::{SINKS, SOURCE};
+use crate::{
+    cluster::{
+        oracle::{Timeline, Verdict, sinks::Mirror, sources},
+        target::{Item, Transaction},
+        world::{PARTITIONS, World},
+    },
+    readings::{SINKS, SOURCE},
+};
 
 impl World {
     /// None in runs without connectors.

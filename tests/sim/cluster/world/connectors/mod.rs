@@ -14,24 +14,27 @@ mod retry;
 mod sink;
 mod source;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{Incarnation, NodeId};
-use embergrid_core::catalog::{Catalog, Command, ConnectorCommand, RunState};
+use embergrid_catalog::{Catalog, Command, ConnectorCommand, RunState};
+use embergrid_types::{Incarnation, NodeId};
 
 pub(super) use self::calls::CONNECTORS;
 use self::{sink::SinkTask, source::SourceTask};
 use super::World;
-use crate::cluster::control::{Asked, Asker};
-use crate::cluster::events::{Event, Inner};
-use crate::cluster::oracle::Verdict;
-use crate::cluster::origin::Origin;
-use crate::cluster::process::Process;
-use crate::cluster::target::{Guard, Target};
-use crate::cluster::topic::Topic;
-use crate::orders::Setup;
-use crate::readings::{SINKS, SOURCE};
+use crate::{
+    cluster::{
+        control::{Asked, Asker},
+        events::{Event, Inner},
+        oracle::Verdict,
+        origin::Origin,
+        process::Process,
+        target::{Guard, Target},
+        topic::Topic,
+    },
+    orders::Setup,
+    readings::{SINKS, SOURCE},
+};
 
 /// The pause before a task starts again.
 const RETRY_US: u64 = 100_000;

@@ -1,16 +1,20 @@
 //! Runs whose source reads the simulated [`Origin`]: when its table changes, and when the features of its map
 //! get copies.
 
-use embergrid_base::types::PartitionId;
 use embergrid_core::mapping::Mapping;
+use embergrid_types::PartitionId;
 
-use crate::cluster::clock;
-use crate::cluster::events::Event;
-use crate::cluster::oracle::Verdict;
-use crate::cluster::origin::Origin;
-use crate::cluster::world::{PARTITIONS, World};
-use crate::orders::{self, COPIES, Protocol, Setup};
-use crate::readings::SOURCE;
+use crate::{
+    cluster::{
+        clock,
+        events::Event,
+        oracle::Verdict,
+        origin::Origin,
+        world::{PARTITIONS, World},
+    },
+    orders::{self, COPIES, Protocol, Setup},
+    readings::SOURCE,
+};
 
 /// The pause of a single writer after its transaction has taken effect. Any two wall clocks differ by less
 /// than this, so all nodes agree on the order of its transactions.

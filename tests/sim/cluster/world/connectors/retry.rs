@@ -1,16 +1,18 @@
 //! Retries of dead letters (`connectors::retry`), at their worst: all nodes run them at once, and none ever
 //! removes a letter.
 
-use embergrid_base::types::{NodeId, Offset, SplitId};
-use embergrid_core::ingest::{Postmark, Retry, Ruling};
-use embergrid_core::partition::{RecordOp, SourceBatch, SourceRecord};
-use embergrid_core::store::Record;
-use embergrid_core::worker::Input;
+use embergrid_core::{
+    ingest::{Postmark, Retry, Ruling},
+    partition::{RecordOp, SourceBatch, SourceRecord},
+    store::Record,
+    worker::Input,
+};
+use embergrid_types::{NodeId, Offset, SplitId};
 
-use crate::cluster::clock;
-use crate::cluster::events::Arrival;
-use crate::cluster::world::World;
-use crate::readings::SOURCE;
+use crate::{
+    cluster::{clock, events::Arrival, world::World},
+    readings::SOURCE,
+};
 
 /// A retry takes one of so many latest letters of a split.
 const RECENT_LETTERS: u64 = 3;

@@ -4,18 +4,22 @@
 use std::sync::Arc;
 
 use embergrid_base::mutant::Mutant;
-use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::{Catalog, Checkpoint, ConnectorCommand, RunState, Sink, TaskId};
+use embergrid_catalog::{Catalog, Checkpoint, ConnectorCommand, RunState, Sink, TaskId};
 use embergrid_core::ingest::{Commit, CommitPolicy, SinkWriter};
+use embergrid_types::{NodeId, PartitionId};
 
 use super::RETRY_US;
-use crate::cluster::events::Event;
-use crate::cluster::oracle::{Verdict, feeds::About};
-use crate::cluster::subscriber::Subscriber;
-use crate::cluster::target::{Guard, Item, Transaction};
-use crate::cluster::world::{PARTITIONS, World};
-use crate::orders;
-use crate::readings::{self, SINKS};
+use crate::{
+    cluster::{
+        events::Event,
+        oracle::{Verdict, feeds::About},
+        subscriber::Subscriber,
+        target::{Guard, Item, Transaction},
+        world::{PARTITIONS, World},
+    },
+    orders,
+    readings::{self, SINKS},
+};
 
 /// Every row counts as one byte.
 const POLICY: CommitPolicy = CommitPolicy { max_bytes: 16, max_age_us: 40_000, commits_empty: true };

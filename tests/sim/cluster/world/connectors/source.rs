@@ -5,22 +5,25 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
-use embergrid_base::types::{Class, Error, Generation, NodeId, Offset, PartitionId, SplitId};
-use embergrid_core::catalog::{
-    Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId,
+use embergrid_catalog::{Catalog, Command, ConnectorCommand, RunState, Source, Split, SplitChange, TaskId};
+use embergrid_core::{
+    ingest::{DeadLetter, Held, Merge, Progress, RecordEvent, Refused, SourceReader, Tail},
+    partition::{Op, PutMode, Request, SourceBatch, SourceRecord, SplitRange, WorkReply},
+    worker::Input,
 };
-use embergrid_core::ingest::{DeadLetter, Held, Merge, Progress, RecordEvent, Refused, SourceReader, Tail};
-use embergrid_core::partition::{Op, PutMode, Request, SourceBatch, SourceRecord, SplitRange, WorkReply};
-use embergrid_core::worker::Input;
+use embergrid_types::{Class, Error, Generation, NodeId, Offset, PartitionId, SplitId};
 
 use super::RETRY_US;
-
-use crate::cluster::events::Arrival;
-use crate::cluster::topic::{Content, Record};
-use crate::cluster::world::{PARTITIONS, World};
-use crate::grid;
-use crate::orders::TABLE_LABELS;
-use crate::readings::{LETTERS, SOURCE};
+use crate::{
+    cluster::{
+        events::Arrival,
+        topic::{Content, Record},
+        world::{PARTITIONS, World},
+    },
+    grid,
+    orders::TABLE_LABELS,
+    readings::{LETTERS, SOURCE},
+};
 
 /// It stops reading while its uncommitted records have so many bytes.
 const BUFFER_BYTES: usize = 128 << 10;

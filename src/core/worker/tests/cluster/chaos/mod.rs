@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use embergrid_types::{Error, NodeId};
 use seen::Seen;
 
 use super::{
@@ -27,7 +28,6 @@ use crate::{
     },
     worker::{Input, Refused},
 };
-use embergrid_base::types::{Error, NodeId};
 
 const SEEDS: u64 = 1_500;
 const STEPS: usize = 1_200;
