@@ -1,6 +1,6 @@
-//! Limits of one partition.
+//! Limits of one partition, and of the memory of its nodes.
 
-use embergrid_types::KeyUser;
+use embergrid_types::{Error, ErrorDetail, KeyUser, NodeId, PartitionId};
 
 /// Limits of the memory that one partition takes beside its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,4 +81,14 @@ impl KeyLimit {
     pub fn of(self, user: KeyUser) -> KeyAdmission {
         if self.only.is_none_or(|only| only == user) { self.admission } else { KeyAdmission::All }
     }
+}
+
+/// The error for a write that is refused because a node has reached its memory limit.
+#[cold]
+pub(crate) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
+    Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit")).detail(ErrorDetail::FullNode(node))
+        .hint(
+            "remove rows, drop the window states of idle entities (`embergrid map forget`), add a node or raise \
+         `node.memory_limit`; reads, removals and writes that add no bytes go on",
+        )
 }

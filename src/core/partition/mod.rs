@@ -2,18 +2,28 @@
 //!
 //! A [`Core`] handles inputs ([`Input`]) and returns effects ([`Effect`]). It has no clock, thread or socket.
 //!
-//! | directory | contents |
-//! |---|---|
-//! | `producers` | clients, sources and update jobs: they admit operations, and get their results |
-//! | `write` | the stages of an operation, from the lock of its key to its log entry. **Start here.** |
-//! | `primary` | the dispatch of inputs; append, commit and reply; catalog cut-overs |
-//! | `replication` | roles, leases, and the log on its way to backups and learners |
-//! | `replica` | the state that every role has: rows, log, sessions |
-//! | `delivery` | context reads and events between partitions |
-//! | `upkeep` | background work: late scores, reasons, expiry, eviction |
-//! | `jobs` | barriers, and the changes that [jobs](crate::job) compute for stored rows |
-//! | `scores` | the rules for scores, decisions and lineage that writes, upkeep and jobs share |
-//! | `view` | the catalog, compiled for partitions |
+//! The directories are layers. Each builds on the earlier ones in this list: it neither imports a later one,
+//! nor calls the methods that a later one adds to its types. **Start reading at `write`.**
+//!
+//! 1. `view` compiles the catalog for partitions.
+//! 2. `scores` has the rules for scores, decisions and lineage that writes, upkeep and jobs share.
+//! 3. `replica` is the state that every role has: rows, log and sessions.
+//! 4. `messages` defines the inputs and the effects, and the frames and batches that they carry.
+//! 5. `replication` keeps replicas equal: followers, fills, leases, and the primary's record of its peers.
+//! 6. `delivery` keeps the events and the context reads that are on their way between partitions.
+//! 7. `queues` keeps the work that a primary has to come back to, such as missing scores and expiring rows.
+//! 8. `commit` appends entries to the primary's log, commits them and sends their replies.
+//! 9. `write` takes an operation through its stages, from the lock of its key to its log entry.
+//! 10. `producers` admits the operations of clients, sources and update jobs.
+//! 11. `exchanges` answers the context reads of other partitions, and sends and folds deliveries of events.
+//! 12. `upkeep` does the background work: late scores, reasons, expiry and eviction.
+//! 13. `jobs` checks barriers, and stores the changes that [jobs](crate::job) compute for stored rows.
+//! 14. `primary` dispatches the inputs of a primary, replicates its log, and takes and hands over its role.
+//! 15. `core` is the [`Core`], which hands each input to the replica's present role.
+//!
+//! The files beside them (requests, limits, timing and containers) import none of the directories. The
+//! re-exports below are for other modules: code in here imports an item by the path that defines it.
+//! `tests/architecture/partition.rs` checks the imports against this list.
 //!
 //! Architecture invariants:
 //! - The store holds committed rows only. Uncommitted ones are visible only to the resolution of operations.
@@ -22,83 +32,100 @@
 //! - When the role is handed over, unresolved requests are forwarded, not refused.
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.
 
+mod commit;
+mod core;
 mod delivery;
 mod draft;
-mod effect;
-mod input;
+mod exchanges;
 mod int_map;
 mod jobs;
 mod limits;
 mod lookup_memory;
+mod messages;
 mod primary;
 mod producers;
+mod queues;
 mod replica;
 mod replication;
+mod request;
 mod scores;
 mod sorted_queue;
 #[cfg(test)]
 pub(crate) mod tests;
+mod timing;
 mod upkeep;
 mod view;
 mod write;
 
-pub use delivery::{
-    exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
-    outbox::Backlog,
-};
-pub use effect::{Difference, Effect, Outcome, ReasonsTask, ScoreTask, Ticket, WorkReply};
-pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
+pub use delivery::outbox::Backlog;
 pub(crate) use int_map::IntMap;
-pub(crate) use jobs::journal::journalled;
 pub use jobs::{
-    amendment::{Amendment, Rebase},
-    barrier::{Barrier, Mark},
-    batch::{JobBatch, JobWork},
-    erase::EraseStep,
-    journal::{JournalPosition, JournalReading, Rebuild},
     renumber::Renumbering,
     restore::{is_saved, restored_partitions},
-    swap::RebuiltState,
 };
 pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use lookup_memory::{LookupMemory, MemoryPermit};
-pub use producers::{
+pub use messages::{
+    amendment::{Amendment, Rebase},
+    barrier::{Barrier, Mark},
+    effect::{Difference, Effect, FillKind, ReasonsTask, ScoreTask},
+    exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
+    frame::{Body, Frame, Standing, Verdict},
+    input::Input,
+    invocation::{ProcessorOutput, ProcessorTask, RowEdit},
+    job_batch::{EraseStep, JobBatch, JobWork},
+    proposal::Proposal,
+    rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState},
+    reply::WorkReply,
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SnapshotKind,
-        SourceBatch, SourceRecord, SplitRange, SplitView, Watermark, is_refusal,
+        SourceBatch, SourceRecord, SplitRange, Watermark, is_refusal,
     },
-    update_job::{JobPosition, UpdateJob, UpdatePlan},
 };
+pub(crate) use queues::journal::journalled;
 pub use replica::{
-    account::{Account, Progress},
-    core::{Core, PrefetchStep, Setup},
-    dormant::Dormant,
     entry::{Answer, Answered, Change, Changes, Entry, EvictedSession},
+    job_position::JobPosition,
     log::{Gone, Log, LogRange},
     packed::PackedEntry,
     persistence::{DiskWrite, Receipt},
     sessions::SessionCopy,
+    snapshot::{Part, Snapshot},
     window_states::{Definition, Definitions, WindowChange},
 };
 pub(crate) use replica::{
     packed::Packer,
     window_states::{created, entity_of},
 };
-pub(crate) use replication::Attachment;
-pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
+pub use request::{Op, Origin, Outcome, PutMode, Request, Ttl};
 pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},
     kept::{is_blank, is_settled},
 };
 pub use scores::{
-    canary::{CandidateView, Served, ServedBy},
+    canary::{Served, ServedBy},
     decisions::Decided,
+    requests::Ticket,
     unscored::{Cause, Unscored},
 };
+pub use timing::Timing;
 pub use upkeep::eviction::{Evicted, Eviction};
-pub use view::{Cutover, MapView, View, drift::NewLabel, memory_pool::MemoryPool, redaction::redact_error};
-pub(crate) use view::{
-    latest::LatestPlan,
-    sources::{OnDelete, SourceRules},
+pub(crate) use view::latest::LatestPlan;
+pub use view::{
+    Cutover, MapView, View,
+    candidate::CandidateView,
+    drift::NewLabel,
+    memory_pool::MemoryPool,
+    redaction::redact_error,
+    sources::SplitView,
+    update_job::{UpdateJob, UpdatePlan},
 };
-pub use write::invocation::{ProcessorOutput, ProcessorTask, RowEdit};
+
+pub(crate) use self::core::attached::Attachment;
+pub use self::core::{
+    Core, Setup,
+    account::{Account, Progress},
+    dormant::Dormant,
+    prefetch::PrefetchStep,
+    role::RoleKind,
+};

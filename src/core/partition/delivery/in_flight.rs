@@ -3,13 +3,13 @@
 //! A write may take any time, so a pending event does not expire by its age. The target inquires about it at
 //! its source, and drops it only if that stops confirming it.
 
-use std::collections::BTreeSet;
-
-use embergrid_definitions::rolling::RowId;
 use embergrid_types::{MapId, PartitionId, Seq};
 
 use super::{pending::PendingEvents, turns::Turns};
-use crate::partition::{Change, Effect, Exchange, OutboxEvent, write::WritePath};
+use crate::partition::messages::{
+    effect::Effect,
+    exchange::{Exchange, OutboxEvent},
+};
 
 /// The interval of sweeps, in microseconds.
 const SWEEP_US: u64 = 1_000_000;
@@ -20,18 +20,18 @@ const IDLE_BATCH_US: u64 = 5_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     pub(crate) pending: PendingEvents,
-    pub(super) turns: Turns,
+    pub(crate) turns: Turns,
     /// The time of the next sweep; none if the last one has left nothing.
     pub(crate) sweep_us: Option<u64>,
 }
 
 impl InFlight {
-    pub(super) fn schedule_sweep(&mut self, now_us: u64) {
+    pub(crate) fn schedule_sweep(&mut self, now_us: u64) {
         self.sweep_us.get_or_insert(now_us + SWEEP_US);
     }
 
     /// Notes an event that the entry `seq` will fold.
-    pub(super) fn note_delivery(&mut self, map: MapId, from: PartitionId, event: &OutboxEvent, seq: Seq) {
+    pub(crate) fn note_delivery(&mut self, map: MapId, from: PartitionId, event: &OutboxEvent, seq: Seq) {
         self.pending.note_delivery(map, from, event, seq);
         self.turns.note_delivery(map, event);
     }
@@ -47,37 +47,6 @@ impl InFlight {
         }
         if !self.pending.is_empty() || !self.turns.is_empty() {
             self.schedule_sweep(now_us);
-        }
-    }
-}
-
-impl WritePath<'_> {
-    /// Confirms the rows whose events are parked, appended or in the outbox. A primary without a lease may
-    /// have been replaced.
-    pub(crate) fn answer_inquiry(
-        &self,
-        from: PartitionId,
-        map: MapId,
-        mut rows: Vec<RowId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let log = &self.log;
-        if !log.state.store.leased(log.env.now.mono_us) {
-            return;
-        }
-        let parked = self.table.event_keys(map).map(|key| RowId::of(key.packed()));
-        let appended =
-            log.state.tail.iter().flat_map(|entry| &entry.changes).filter_map(|change| match change {
-                Change::Put { map: table, new, .. } if *table == map.outbox() => {
-                    Some(OutboxEvent(new.clone()).row())
-                }
-                _ => None,
-            });
-        let committed = log.maintenance.outbox.undelivered(map, from).map(OutboxEvent::row);
-        let mut asked = BTreeSet::from_iter(rows.drain(..));
-        rows.extend(parked.chain(appended).chain(committed).filter(|row| asked.remove(row)));
-        if !rows.is_empty() {
-            effects.push(Effect::exchange(from, Exchange::Confirm(map, rows)));
         }
     }
 }

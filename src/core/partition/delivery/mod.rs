@@ -1,19 +1,12 @@
-//! Messages between the primaries of different partitions: reads of context, and deliveries of events.
+//! A primary's state for the context that it shares with other partitions: reads, and deliveries of events.
+//!
+//! The `outbox` indexes the events that leave, and the `inbox` holds those that arrive. `in_flight` keeps
+//! what reads leave at their target: the announced events (`pending`, with the cache `overlay`) and the order
+//! of a batch's reads (`turns`). The messages themselves are handled in [`exchanges`](super::exchanges).
 
-pub(super) mod exchange;
 pub(super) mod in_flight;
 pub(super) mod inbox;
-mod mark;
 pub(super) mod outbox;
 mod overlay;
-mod pending;
-mod reads;
+pub(super) mod pending;
 pub(super) mod turns;
-
-use super::{View, primary::log_writer::LogWriter};
-
-/// Handles the messages of other partitions, and the outbox.
-pub(crate) struct Exchanges<'a> {
-    pub(crate) log: LogWriter<'a>,
-    pub(crate) view: &'a View,
-}

@@ -5,33 +5,33 @@
 //! are. One log entry trims those that are delivered. This module is the primary's index of that queue, which
 //! a new primary rebuilds.
 
-use std::collections::{BTreeMap, VecDeque, btree_map, hash_map};
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map},
+    iter::Sum,
+};
 
 use embergrid_base::{
     mutant::Mutant,
     topology::{partition_of, partition_of_packed},
 };
-use embergrid_definitions::{
-    enrich::{Incident, SectionEvent},
-    rolling::RowId,
-};
+use embergrid_definitions::{enrich::SectionEvent, rolling::RowId};
 use embergrid_types::{
     CatalogVersion, Epoch, Generation, MapId, PartitionId, Position, Result, RowVersion, Seq,
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::Exchanges;
 use crate::{
     partition::{
-        Change, Delivery, Effect, Entry, Exchange, OutboxEvent,
         int_map::IntMap,
-        primary::{
-            log_writer::{NewEntry, memory_limit_error},
-            pending::PendingReply,
+        limits::memory_limit_error,
+        messages::{
+            effect::Effect,
+            exchange::{Delivery, Exchange, OutboxEvent},
+            reply::PendingReply,
         },
-        replica::env::ReplicaEnv,
-        replication::Phase,
+        replica::entry::{Change, Entry},
+        replication::{env::ReplicaEnv, phase::Phase},
         sorted_queue::SortedQueue,
     },
     store::Writer,
@@ -46,9 +46,7 @@ const REPEAT_BYTES: usize = 4 << 10;
 const FIRST_RETRY_US: u64 = 25_000;
 const LAST_RETRY_US: u64 = 800_000;
 /// Delivered events are removed after this many microseconds, so that one entry takes many.
-const TRIM_AFTER_US: u64 = 250_000;
-/// The most events that one entry removes one by one.
-const TRIMMED_PER_ENTRY: usize = 1_024;
+pub(crate) const TRIM_AFTER_US: u64 = 250_000;
 
 /// The events that an entry is to put into the outbox of a map.
 #[derive(Debug, Default)]
@@ -67,37 +65,47 @@ pub struct Backlog {
     pub age_us: u64,
 }
 
+/// The backlog of several partitions: all of their events, and the age of the oldest.
+impl Sum for Backlog {
+    fn sum<I: Iterator<Item = Backlog>>(backlogs: I) -> Backlog {
+        backlogs.fold(Backlog::default(), |total, one| Backlog {
+            events: total.events + one.events,
+            age_us: total.age_us.max(one.age_us),
+        })
+    }
+}
+
 /// The primary's index of the outboxes of all maps.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// The undelivered events by map and target. No queue is empty.
-    queues: IntMap<(MapId, PartitionId), Queue>,
+    pub(crate) queues: IntMap<(MapId, PartitionId), Queue>,
     /// When each queue is sent again.
-    retries: SortedQueue<(u64, MapId, PartitionId)>,
+    pub(crate) retries: SortedQueue<(u64, MapId, PartitionId)>,
     /// The entries that have undelivered events.
-    entries: BTreeMap<Seq, Undelivered>,
+    pub(crate) entries: BTreeMap<Seq, Undelivered>,
     /// When their replies stop waiting.
-    deadlines: SortedQueue<(u64, Seq)>,
+    pub(crate) deadlines: SortedQueue<(u64, Seq)>,
     /// The events that are delivered and still in their table.
-    delivered: Vec<(MapId, OutboxEvent)>,
-    trim_us: Option<u64>,
+    pub(crate) delivered: Vec<(MapId, OutboxEvent)>,
+    pub(crate) trim_us: Option<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
-    events: VecDeque<OutboxEvent>,
+pub(crate) struct Queue {
+    pub(crate) events: VecDeque<OutboxEvent>,
     /// When it is sent again; none while no delivery is in flight.
-    retry_us: Option<u64>,
+    pub(crate) retry_us: Option<u64>,
     /// The last wait for an acknowledgement.
-    pause_us: u64,
+    pub(crate) pause_us: u64,
 }
 
 #[derive(Debug)]
-struct Undelivered {
-    map: MapId,
+pub(crate) struct Undelivered {
+    pub(crate) map: MapId,
     events: usize,
-    since_us: u64,
-    replies: SmallVec<[PendingReply; 1]>,
+    pub(crate) since_us: u64,
+    pub(crate) replies: SmallVec<[PendingReply; 1]>,
     /// When the replies stop waiting.
     until_us: u64,
 }
@@ -134,7 +142,7 @@ impl Outbox {
     }
 
     /// Sends the oldest events of a queue, and sets the time to send them again.
-    fn send(
+    pub(crate) fn send(
         &mut self,
         (map, to): (MapId, PartitionId),
         catalog: CatalogVersion,
@@ -186,7 +194,7 @@ impl Outbox {
     }
 
     /// One event of the entry `seq` needs no delivery any more.
-    fn settle(&mut self, seq: Seq, effects: &mut Vec<Effect>) {
+    pub(crate) fn settle(&mut self, seq: Seq, effects: &mut Vec<Effect>) {
         let btree_map::Entry::Occupied(mut entry) = self.entries.entry(seq) else { return };
         entry.get_mut().events -= 1;
         if entry.get().events == 0 {
@@ -213,7 +221,7 @@ impl Outbox {
     }
 
     /// The committed events of a map that a partition has not acknowledged.
-    pub(super) fn undelivered(&self, map: MapId, to: PartitionId) -> impl Iterator<Item = &OutboxEvent> {
+    pub(crate) fn undelivered(&self, map: MapId, to: PartitionId) -> impl Iterator<Item = &OutboxEvent> {
         self.queues.get(&(map, to)).into_iter().flat_map(|queue| &queue.events)
     }
 
@@ -293,103 +301,6 @@ impl Outbox {
 
 fn sent_in(env: &ReplicaEnv) -> (Generation, Epoch) {
     (env.configuration.generation, env.configuration.epoch)
-}
-
-impl Exchanges<'_> {
-    /// Takes the acknowledgement of the events of a map up to `upto`.
-    pub(crate) fn handle_delivered(
-        &mut self,
-        from: PartitionId,
-        map: MapId,
-        upto: Position,
-        effects: &mut Vec<Effect>,
-    ) {
-        let outbox = &mut self.log.maintenance.outbox;
-        let now_us = self.log.env.now.mono_us;
-        let hash_map::Entry::Occupied(mut queue) = outbox.queues.entry((map, from)) else { return };
-        let count = queue.get().events.iter().take_while(|event| event.number() <= upto).count();
-        if count == 0 {
-            return;
-        }
-        let delivered: SmallVec<[OutboxEvent; 4]> = queue.get_mut().events.drain(..count).collect();
-        queue.get_mut().pause_us = 0;
-        if !queue.get().events.is_empty() {
-            outbox.send((map, from), self.log.head.catalog, self.log.env, effects);
-        } else if let Some(retry_us) = queue.remove().retry_us {
-            outbox.retries.remove((retry_us, map, from));
-        }
-        for event in delivered {
-            outbox.settle(event.number().seq, effects);
-            outbox.delivered.extend((!Mutant::TrimsEarly.is_on()).then_some((map, event)));
-        }
-        outbox.trim_us.get_or_insert(now_us + TRIM_AFTER_US);
-    }
-
-    /// Repeats the deliveries and sends the replies that are due. A primary that serves also removes
-    /// delivered events.
-    pub(crate) fn tend_outbox(&mut self, effects: &mut Vec<Effect>) {
-        let outbox = &mut self.log.maintenance.outbox;
-        let now_us = self.log.env.now.mono_us;
-        while let Some((retry_us, map, to)) = outbox.retries.first()
-            && retry_us <= now_us
-        {
-            outbox.retries.remove((retry_us, map, to));
-            outbox.send((map, to), self.log.head.catalog, self.log.env, effects);
-        }
-        while let Some((deadline_us, seq)) = outbox.deadlines.first()
-            && deadline_us <= now_us
-        {
-            outbox.deadlines.remove((deadline_us, seq));
-            let Some(entry) = outbox.entries.get_mut(&seq) else { continue };
-            let map = self.view.maps.get(&entry.map);
-            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::LateDelivery)));
-            entry.replies.drain(..).for_each(|reply| reply.send(effects));
-        }
-        if *self.log.phase == Phase::Serving && outbox.trim_us.take_if(|trim_us| *trim_us <= now_us).is_some()
-        {
-            self.trim(effects);
-        }
-    }
-
-    /// Trims the outboxes up to the oldest undelivered event. If that one is overdue, the delivered events
-    /// behind it are removed one by one, so that a target which is down holds back no others.
-    fn trim(&mut self, effects: &mut Vec<Effect>) {
-        let outbox = &mut self.log.maintenance.outbox;
-        let now_us = self.log.env.now.mono_us;
-        let oldest = outbox.entries.first_key_value().filter(|_| !Mutant::TrimsEarly.is_on());
-        let is_overdue = oldest.is_some_and(|(_, entry)| entry.since_us + TRIM_AFTER_US <= now_us);
-        let below = RowVersion(oldest.map_or(u64::MAX, |(seq, _)| seq.0));
-        let mut trims = BTreeMap::new();
-        for (map, OutboxEvent(event)) in
-            outbox.delivered.extract_if(.., |(_, event)| event.0.row_version() < below)
-        {
-            let (upto, bytes) = trims.entry(map.outbox()).or_insert((RowVersion(0), 0));
-            (*upto, *bytes) = (event.row_version().max(*upto), *bytes + event.size() as u64);
-        }
-        let behind = if is_overdue { std::mem::take(&mut outbox.delivered) } else { Vec::new() };
-        outbox.delivered.shrink_to(TRIMMED_PER_ENTRY);
-        outbox.trim_us = (!outbox.delivered.is_empty()).then_some(now_us + TRIM_AFTER_US);
-        for (outbox, (upto, bytes)) in trims {
-            self.log.append(NewEntry::of(Change::Trim { outbox, upto, bytes }), effects);
-        }
-        self.remove(behind, effects);
-    }
-
-    fn remove(&mut self, mut delivered: Vec<(MapId, OutboxEvent)>, effects: &mut Vec<Effect>) {
-        // A new primary also indexes the events that an uncommitted entry of its predecessor removes.
-        delivered
-            .retain(|(map, OutboxEvent(event))| self.log.latest_by_key(map.outbox(), event.key()).is_some());
-        for some in delivered.chunks(TRIMMED_PER_ENTRY) {
-            let remove = |(map, event): &(MapId, OutboxEvent)| Change::Remove {
-                map: map.outbox(),
-                old: event.0.clone(),
-            };
-            self.log.append(
-                NewEntry { changes: some.iter().map(remove).collect(), ..NewEntry::default() },
-                effects,
-            );
-        }
-    }
 }
 
 /// The changes by which the entry at `position` puts events into the outbox of a map.

@@ -15,7 +15,10 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::overlay::{FoldBudget, Overlay};
-use crate::partition::{Announcement, Definitions, OutboxEvent, Read};
+use crate::partition::{
+    messages::exchange::{Announcement, OutboxEvent, Read},
+    replica::window_states::Definitions,
+};
 
 /// The bytes of pending events at which a partition stops answering the reads that would add one.
 const MAX_BYTES: usize = 8 << 20;
@@ -23,7 +26,7 @@ const MAX_BYTES: usize = 8 << 20;
 const MAX_INQUIRIES: u8 = 4;
 
 /// The values of a section; none if the read is missed.
-pub(super) type Values = Option<Bytes>;
+pub(crate) type Values = Option<Bytes>;
 
 /// The pending events of a partition.
 #[derive(Debug, Default)]
@@ -74,7 +77,7 @@ impl PendingEvents {
     /// Answers a read from the committed window state and the pending events, and adds its own event to them.
     /// `values_of` evaluates a window state. None if the read gets no answer now: it is then as if it had
     /// been lost.
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         (source, read): (PartitionId, &mut Read),
         (windows, committed): (&Windows, WindowState<'_>),
@@ -281,7 +284,7 @@ impl Entity {
     }
 
     /// The values for an event at the time `at`; none if the budget does not cover them now.
-    fn read(
+    pub(crate) fn read(
         &mut self,
         plan: &Plan,
         committed: WindowState<'_>,

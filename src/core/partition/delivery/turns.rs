@@ -8,7 +8,13 @@ use embergrid_base::{mutant::Mutant, topology::partition_of_hash};
 use embergrid_types::{MapId, PartitionId, Turn, WindowKey, placement_hash};
 
 use super::pending::Values;
-use crate::partition::{Effect, Exchange, OutboxEvent, Read, ReadId, replica::env::ReplicaEnv};
+use crate::partition::{
+    messages::{
+        effect::Effect,
+        exchange::{Exchange, OutboxEvent, Read, ReadId},
+    },
+    replication::env::ReplicaEnv,
+};
 
 /// The bytes above which the least recently used half of the batches is evicted. Their remaining reads become
 /// overdue.
@@ -18,14 +24,14 @@ const ITEM_BYTES: usize = 128;
 
 /// The message for one turn.
 #[derive(Debug)]
-pub(super) enum Arrival {
+pub(crate) enum Arrival {
     Read(PartitionId, Box<Read>),
     Skip,
 }
 
 /// The turns of recent batches at one partition.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(crate) struct Turns {
     /// By window state and batch.
     cursors: BTreeMap<(WindowKey, u64), Cursor>,
     /// The messages that have come before their turn.
@@ -48,7 +54,7 @@ impl Turns {
     }
 
     /// Takes the message for a turn. Returns it if it is due, and no earlier one is held.
-    pub(super) fn arrive(&mut self, turn: Turn, arrival: Arrival, now_us: u64) -> Option<Arrival> {
+    pub(crate) fn arrive(&mut self, turn: Turn, arrival: Arrival, now_us: u64) -> Option<Arrival> {
         if self.bytes > MAX_BYTES {
             let mut times = Vec::from_iter(self.cursors.values().map(|cursor| cursor.used_us));
             times.sort_unstable();
@@ -73,7 +79,7 @@ impl Turns {
     }
 
     /// Takes out the first held message of the batch and the window state of `turn`, if it is due.
-    pub(super) fn pop_due(&mut self, turn: Turn) -> Option<(Turn, Arrival)> {
+    pub(crate) fn pop_due(&mut self, turn: Turn) -> Option<(Turn, Arrival)> {
         let (&first, _) =
             self.held.range(Turn { rank: 0, ..turn }..=Turn { rank: u8::MAX, ..turn }).next()?;
         self.cursors.get(&(turn.window, turn.batch)).filter(|cursor| first.rank <= cursor.due)?;
@@ -81,22 +87,22 @@ impl Turns {
     }
 
     /// Makes the next rank due.
-    pub(super) fn pass(&mut self, turn: Turn) {
+    pub(crate) fn pass(&mut self, turn: Turn) {
         if let Some(cursor) = self.cursors.get_mut(&(turn.window, turn.batch)) {
             cursor.due = cursor.due.max(turn.rank.saturating_add(1));
         }
     }
 
-    pub(super) fn is_held(&self, turn: Turn) -> bool {
+    pub(crate) fn is_held(&self, turn: Turn) -> bool {
         self.held.contains_key(&turn)
     }
 
-    pub(super) fn keep_answer(&mut self, turn: Turn, read: ReadId, values: Values) {
+    pub(crate) fn keep_answer(&mut self, turn: Turn, read: ReadId, values: Values) {
         self.bytes += answer_size(&values);
         self.bytes -= self.answers.insert(turn, (read, values)).map_or(0, |(_, values)| answer_size(&values));
     }
 
-    pub(super) fn kept_answer(&self, turn: Turn, read: ReadId) -> Option<Values> {
+    pub(crate) fn kept_answer(&self, turn: Turn, read: ReadId) -> Option<Values> {
         self.answers.get(&turn).filter(|(answered, _)| *answered == read).map(|(_, values)| values.clone())
     }
 

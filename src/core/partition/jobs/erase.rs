@@ -8,26 +8,17 @@ use smallvec::SmallVec;
 use super::{forget::admit_drop, results::Stored};
 use crate::{
     partition::{
-        Change, MapView, WindowChange, WorkReply,
-        primary::entities::committed,
-        replica::window_states::{Fold, window_state_in},
-        write::{WritePath, key_locks::MapKeyHash},
+        commit::{entities::committed, key_hash::MapKeyHash},
+        messages::{job_batch::EraseStep, reply::WorkReply},
+        replica::{
+            entry::Change,
+            window_states::{Fold, WindowChange, window_state_in},
+        },
+        view::MapView,
+        write::WritePath,
     },
     store::Record,
 };
-
-/// A request of an erasure to the primary.
-#[derive(Clone, Debug)]
-pub enum EraseStep {
-    /// Removes rows.
-    Rows(Vec<Key>),
-    /// Removes the latest rows of entities, which are given by the keys of their window states.
-    LatestRows(Vec<Key>),
-    /// Drops pending events. A void one would show its values to other rows until it times out.
-    PendingEvents,
-    /// Drops window states of the map or of a [section](MapId::section), or erases values in them.
-    WindowStates(MapId, Vec<Key>),
-}
 
 impl WritePath<'_> {
     pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {

@@ -8,8 +8,13 @@ use smallvec::SmallVec;
 use super::results::Stored;
 use crate::{
     partition::{
-        Change, Definition, WindowChange, WorkReply, primary::log_writer::LogWriter,
-        replica::window_states::window_state_in, write::WritePath,
+        commit::log_writer::LogWriter,
+        messages::reply::WorkReply,
+        replica::{
+            entry::Change,
+            window_states::{Definition, WindowChange, window_state_in},
+        },
+        write::WritePath,
     },
     store::Record,
 };

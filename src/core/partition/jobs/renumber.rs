@@ -13,8 +13,11 @@ use embergrid_types::{Error, MapId, Result, RowVersion, Seq, affinity_of};
 use super::restore::is_high_water_mark;
 use crate::{
     partition::{
-        MapView, View, created,
-        replica::creation::{Creation, RESTORED},
+        replica::{
+            creation::{Creation, RESTORED},
+            window_states::created,
+        },
+        view::{MapView, View},
     },
     store::{Lineage, Parts, Record},
 };

@@ -11,10 +11,14 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, MapView, WindowChange,
-        producers::positions::{Monotonic, Positions, id_of},
-        upkeep::expired_events::FIRST_ID,
-        write::WritePath,
+        commit::positions::Positions,
+        replica::{
+            entry::Change,
+            positions::{Monotonic, id_of},
+            window_states::WindowChange,
+        },
+        view::MapView,
+        write::{WritePath, expired_events::FIRST_ID},
     },
     store::Record,
 };

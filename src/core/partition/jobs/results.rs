@@ -6,11 +6,15 @@ use smallvec::smallvec;
 
 use super::forget::forget;
 use crate::partition::{
-    Changes, Effect, JobBatch, JobWork, MapView, WorkReply,
-    primary::{
-        log_writer::{NewEntry, memory_limit_error},
-        pending::PendingReply,
+    commit::log_writer::NewEntry,
+    limits::memory_limit_error,
+    messages::{
+        effect::Effect,
+        job_batch::{JobBatch, JobWork},
+        reply::{PendingReply, WorkReply},
     },
+    replica::entry::Changes,
+    view::MapView,
     write::WritePath,
 };
 

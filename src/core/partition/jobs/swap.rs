@@ -7,25 +7,24 @@ use embergrid_definitions::rolling::{Event, Layout, WindowState};
 use embergrid_types::{MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
-use super::{journal::journalled, results::Stored};
+use super::results::Stored;
 use crate::{
     partition::{
-        Barrier, Change, Changes, Definition, JournalPosition, JournalReading, MapView, Rebuild,
-        WindowChange, WorkReply, replica::window_states::Fold, write::WritePath,
+        messages::{
+            barrier::Barrier,
+            rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState},
+            reply::WorkReply,
+        },
+        queues::journal::journalled,
+        replica::{
+            entry::{Change, Changes},
+            window_states::{Definition, Fold, WindowChange},
+        },
+        view::MapView,
+        write::WritePath,
     },
     store::Record,
 };
-
-/// A window state that a job has folded.
-#[derive(Clone, Debug)]
-pub struct RebuiltState {
-    /// The map or the section that keeps it.
-    pub(crate) id: MapId,
-    /// Under the key of its entity.
-    pub(crate) state: Record,
-    /// The bytes of the entity's journal that the job has taken into account.
-    pub(crate) offset: usize,
-}
 
 impl WritePath<'_> {
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {

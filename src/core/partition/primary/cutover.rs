@@ -6,10 +6,13 @@ use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::Layout;
 use embergrid_types::{CatalogVersion, MapId};
 
-use super::{Primary, log_writer::NewEntry};
+use super::Primary;
 use crate::partition::{
-    Change, Cutover, Definition, Effect, View, producers::positions::Positions,
-    upkeep::expiry_queue::ExpiryQueue,
+    commit::{log_writer::NewEntry, positions::Positions},
+    messages::effect::Effect,
+    queues::expiry_queue::ExpiryQueue,
+    replica::{entry::Change, window_states::Definition},
+    view::{Cutover, View},
 };
 
 impl Primary<'_> {

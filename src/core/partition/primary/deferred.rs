@@ -5,8 +5,12 @@ use std::collections::VecDeque;
 
 use embergrid_types::Error;
 
-use super::{Primary, admission::Cost};
-use crate::partition::{Effect, Exchange, Input, Request};
+use super::Primary;
+use crate::partition::{
+    commit::admission::Cost,
+    messages::{effect::Effect, exchange::Exchange, input::Input},
+    request::Request,
+};
 
 /// The inputs that wait, oldest first.
 #[derive(Debug, Default)]

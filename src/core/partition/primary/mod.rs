@@ -1,45 +1,57 @@
-//! The primary of a partition: orders operations, commits them and answers clients.
+//! The primary of a partition: dispatches inputs, and leads the other replicas.
 //!
 //! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes
 //! an operation to its entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`]
-//! talks to other partitions.
+//! talks to other partitions. [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a
+//! client's request. [`Replication`] (in `send`) and [`Membership`] are the primary's side of
+//! [`replication`](super::replication).
 //!
-//! [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a client's request. The concerns
-//! of replication are in [`replication`](super::replication). What touches all of them is a method of
-//! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
+//! What touches all of them is a method of [`Primary`] itself: dispatch, the catalog's `cutover`, `takeover`
+//! and `handover` of the role, and the inputs that are `deferred` meanwhile.
 
-pub(super) mod admission;
-mod charges;
 mod cutover;
-pub(super) mod deferred;
-pub(super) mod entities;
-mod latest;
-pub(super) mod log_writer;
-pub(super) mod pending;
+mod deferred;
+mod handover;
+mod membership;
+mod send;
+mod takeover;
 
 use std::sync::Arc;
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, JoinId, PartitionId, Timestamp};
 
-use self::{
-    admission::Admission,
-    charges::Charges,
-    deferred::DeferredInputs,
-    entities::PendingEntities,
-    log_writer::{LogHead, LogWriter},
-    pending::PendingCommits,
-};
-use super::{
-    Backlog, Body, Effect, Evicted, Eviction, Exchange, Input, View,
-    delivery::Exchanges,
-    replica::{env::ReplicaEnv, sessions::EvictionGoal, state::ReplicaState},
-    replication::{AntiEntropy, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
+use self::{deferred::DeferredInputs, membership::Membership, send::Replication};
+use crate::partition::{
+    commit::{
+        admission::Admission,
+        charges::Charges,
+        entities::PendingEntities,
+        log_writer::{LogHead, LogWriter},
+        pending::PendingCommits,
+    },
+    delivery::outbox::Backlog,
+    exchanges::Exchanges,
+    messages::{effect::Effect, exchange::Exchange, frame::Body, input::Input},
+    queues::{incomplete_rows::IncompleteRows, maintenance::Maintenance, row_sweeps::IdleRows},
+    replica::{sessions::EvictionGoal, state::ReplicaState},
+    replication::{
+        anti_entropy::{AntiEntropy, Comparison},
+        env::ReplicaEnv,
+        lease::Lease,
+        peers::Peers,
+        phase::Phase,
+        verification::Survey,
+    },
     scores::requests::{Requester, ScoreRequests},
     upkeep::{
-        expiration::Expiration, explaining::Explaining, idempotency_keys, idle_entities, idle_rows::IdleRows,
-        incomplete_rows::IncompleteRows, queues::Maintenance, rescoring::Rescoring,
+        eviction::{Evicted, Eviction},
+        expiration::Expiration,
+        explaining::Explaining,
+        idempotency_keys, idle_entities,
+        rescoring::Rescoring,
     },
+    view::View,
     write::{WritePath, parking::OperationTable},
 };
 

@@ -9,9 +9,12 @@ use embergrid_types::{
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::sessions;
+use super::{
+    sessions,
+    window_states::{Definition, WindowChange},
+};
 use crate::{
-    partition::{Cutover, Definition, Outcome, WindowChange},
+    partition::{request::Outcome, view::Cutover},
     store::Record,
 };
 

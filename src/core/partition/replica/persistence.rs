@@ -5,8 +5,7 @@ use std::{mem, sync::Arc};
 use embergrid_types::{CatalogVersion, JoinId, Position, Seq};
 use smallvec::SmallVec;
 
-use super::packed::PackedEntry;
-use crate::partition::{Entry, Snapshot};
+use super::{entry::Entry, packed::PackedEntry, snapshot::Snapshot};
 
 /// A write to the node's storage. Those of one partition are carried out in order.
 #[derive(Debug)]

@@ -6,21 +6,18 @@ use embergrid_catalog::Purge;
 use embergrid_types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 use super::{
-    env::ReplicaEnv,
+    entry::{Answered, Change, Entry},
+    log::Log,
     packed::PackedEntry,
     persistence::{DiskWrite, Mode, Persistence},
     sessions::Sessions,
     tail::Tail,
-    window_states::{Fold, WindowStates},
+    window_states::{Definitions, Fold, WindowStates},
 };
 use crate::{
-    partition::{Answered, Change, Cutover, Definitions, Effect, Entry, Limits, Log, Snapshot},
+    partition::{limits::Limits, view::Cutover},
     store::Writer,
 };
-
-/// The most of the retained log that goes into a new log on disk. Its long rows are copied at once, and count
-/// against no limit.
-const MAX_REWRITTEN_BYTES: usize = 16 << 20;
 
 /// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
 pub(crate) struct ReplicaState {
@@ -126,36 +123,6 @@ impl ReplicaState {
         self.log.purge(self.purge.enforced(), &self.store);
     }
 
-    /// Saves the state of a complete learner to disk.
-    pub(crate) fn save(&mut self) {
-        match self.persistence.mode {
-            Mode::Volatile => self.log.share_rows(&self.store),
-            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
-                self.log.share_rows(&self.store);
-                self.replace_on_disk(Mode::Logging);
-            }
-            Mode::Copying { is_whole } => {
-                self.persistence.mode = Mode::Logging;
-                // A whole log gives the state by itself, as on the primary. A snapshot would take the same
-                // space again.
-                if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
-            }
-            Mode::Logging | Mode::Inheriting => self.persistence.sync(),
-        }
-    }
-
-    pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
-        let snapshot = Snapshot::of(self);
-        let committed = self.committed().seq;
-        let mut bytes = 0;
-        let newest = self.log.upto(committed).rev().take_while(|entry| {
-            bytes += entry.payload();
-            bytes <= MAX_REWRITTEN_BYTES
-        });
-        let entries = newest.collect::<Vec<_>>().into_iter().rev().chain(snapshot.tail.clone());
-        self.persistence.replace(entries, snapshot, committed, mode);
-    }
-
     /// Applies the entries up to the commit point without publishing them.
     pub(crate) fn apply_tail(&mut self, commit_point: Seq) {
         while let Some(mut entry) = self.tail.pop(commit_point) {
@@ -218,15 +185,6 @@ impl ReplicaState {
             entries.push(entry);
         }
         entries
-    }
-
-    /// Publishes the entry that was just applied, if anybody looks at it, and then trims the log.
-    #[inline]
-    pub(crate) fn publish_and_trim(&mut self, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
-        if env.publishes {
-            effects.extend(self.log.get(self.committed().seq).map(Effect::Publish));
-        }
-        self.log.trim();
     }
 
     #[cold]

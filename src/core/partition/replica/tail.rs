@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use embergrid_types::{Position, Seq};
 
-use super::packed::PackedEntry;
-use crate::{partition::Entry, store::prefetch_range};
+use super::{entry::Entry, packed::PackedEntry};
+use crate::store::prefetch_range;
 
 /// Entries that have a seq and are not committed, without gaps. Every replica has them; only the primary
 /// knows which replies wait for them.

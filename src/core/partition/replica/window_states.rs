@@ -10,10 +10,8 @@ use embergrid_definitions::rolling::{Event, Events, Layout, Plan, Tag, WindowSta
 use embergrid_types::{Key, KeyRef, MapId, Result, RowVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    partition::Entry,
-    store::{Parts, Record, Writer},
-};
+use super::entry::Entry;
+use crate::store::{Parts, Record, Writer};
 
 /// The definition of a map's window states in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,10 +9,15 @@
 use embergrid_types::{JoinId, Position};
 use smallvec::SmallVec;
 
-use super::{Body, Peers, Phase, Proposal, lease::next_multiple_us};
+use super::{env::ReplicaEnv, peers::Peers, phase::Phase};
 use crate::partition::{
-    Difference, Effect,
-    replica::{env::ReplicaEnv, state::ReplicaState},
+    messages::{
+        effect::{Difference, Effect},
+        frame::Body,
+        proposal::Proposal,
+    },
+    replica::state::ReplicaState,
+    timing::next_multiple_us,
 };
 
 /// The state of the comparison.

@@ -6,10 +6,20 @@ use std::sync::Arc;
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, Position, Seq};
 
-use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
+use super::{
+    anti_entropy,
+    env::ReplicaEnv,
+    fill::{Receiver, Shipment},
+};
 use crate::partition::{
-    Effect, Entry, PackedEntry,
-    replica::{env::ReplicaEnv, log::is_unbroken, state::ReplicaState, tail::push_back},
+    messages::{
+        effect::{Effect, FillKind},
+        frame::{Body, Verdict},
+    },
+    replica::{
+        entry::Entry, log::is_unbroken, packed::PackedEntry, snapshot::Part, state::ReplicaState,
+        tail::push_back,
+    },
 };
 
 /// Follows the primary's log.
@@ -127,13 +137,13 @@ impl Follower {
     }
 
     /// Whether the log is known to equal the primary's up to this entry, and no further.
-    pub(super) fn matches(&self, seq: Seq) -> bool {
+    pub(crate) fn matches(&self, seq: Seq) -> bool {
         self.matched == seq
     }
 
     /// Appends the next entry from a link. Any beyond `matched` are of earlier epochs, and are truncated.
     #[inline]
-    pub(super) fn append_packed(&mut self, entry: PackedEntry, state: &mut ReplicaState) {
+    pub(crate) fn append_packed(&mut self, entry: PackedEntry, state: &mut ReplicaState) {
         self.matched = entry.position().seq;
         if state.tail.at(self.matched).is_some() {
             state.tail.truncate(self.matched);
@@ -147,7 +157,7 @@ impl Follower {
 
     /// Applies the entries up to one that a link's commit mark has passed. None if one of them is malformed.
     #[inline]
-    pub(super) fn apply_upto(
+    pub(crate) fn apply_upto(
         &mut self,
         seq: Seq,
         env: &ReplicaEnv,
@@ -166,7 +176,7 @@ impl Follower {
     }
 
     /// The last entry that may be acknowledged (rule 37).
-    pub(super) fn logged(&self, state: &ReplicaState) -> Seq {
+    pub(crate) fn logged(&self, state: &ReplicaState) -> Seq {
         if Mutant::AcknowledgesUnlogged.is_on() {
             self.matched
         } else {

@@ -4,15 +4,12 @@
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Timestamp;
 
-use super::{Peers, Phase, handover::HandOver};
-use crate::{partition::replica::env::ReplicaEnv, store::Writer};
-
-/// The next multiple of a period. The heartbeats of all partitions are sent at the same moments, so that one
-/// packet carries those for one node.
-pub(super) fn next_multiple_us(now_us: u64, period_us: u64) -> u64 {
-    let period_us = period_us.max(1);
-    (now_us / period_us).saturating_add(1).saturating_mul(period_us)
-}
+use super::{
+    env::ReplicaEnv,
+    peers::Peers,
+    phase::{HandOver, Phase},
+};
+use crate::store::Writer;
 
 impl ReplicaEnv {
     /// Grants the primary a lease: this replica will not be promoted before it has run out.
@@ -51,18 +48,5 @@ impl Lease<'_> {
             self.store.set_serving_since(self.time);
         }
         self.store.lease(until_us);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn heartbeats_of_all_partitions_are_sent_together() {
-        assert_eq!(
-            [0, 1, 99, 100, 250].map(|now_us| next_multiple_us(now_us, 100)),
-            [100, 100, 100, 200, 300]
-        );
     }
 }

@@ -1,17 +1,21 @@
 //! Replication of a partition's log: primary-backup, with configurations set by the control group
 //! (PacificA).
 //!
-//! - [`frame`]: the messages between replicas;
-//! - `role`: the role of a replica, and its transitions;
-//! - `takeover`, `handover`: a new primary begins, an old one hands its role over;
-//! - `send`: log replication, the primary's side; `peers`: its record of the other replicas;
-//! - `follow`: log replication, the side of backups and learners;
-//! - `attached`: both sides while a link takes the place of these frames;
+//! - `env`: the configuration, the settings and the time under which a replica sends and admits frames;
+//! - `peers`: the primary's record of the other replicas; `phase`: whether it serves;
+//! - `follow`: log replication, the side of backups and learners; `publish`: committed entries for
+//!   subscribers;
 //! - `lease`: the lease without which a primary does not serve;
-//! - `membership`: joins and removals that the primary proposes;
 //! - `fill`: the copy that a learner starts from;
 //! - `anti_entropy`: comparison of checksums;
 //! - `verification`: comparison of positions after a start from disk.
+//!
+//! The steps of the protocol that commit entries or change a role build on these:
+//!
+//! - in [`primary`](super::primary): `send` (log replication, the primary's side), `membership` (joins and
+//!   removals), `takeover` and `handover`;
+//! - in [`core`](super::core): `role` (the transitions between roles), and `attached` (both sides while a
+//!   link takes the place of frames).
 //!
 //! Architecture invariants:
 //! - The log of an in-sync replica holds every committed entry, even if the replica knows it only as
@@ -26,36 +30,12 @@
 //! - What a replica has learned from frames of one epoch is void in the next, unless the same primary goes
 //!   on.
 
-mod anti_entropy;
-mod attached;
-mod fill;
-mod follow;
-mod frame;
-mod handover;
-mod lease;
-mod membership;
-mod peers;
-mod role;
-mod send;
-mod takeover;
-mod timing;
-mod verification;
-
-pub(super) use anti_entropy::{AntiEntropy, Comparison};
-pub(crate) use attached::Attachment;
-pub(super) use fill::Receiver;
-use fill::Sender;
-pub use fill::{FillKind, Part, Snapshot};
-pub(super) use follow::{Follower, Learner};
-pub use frame::{Body, Frame, Verdict};
-pub(super) use lease::Lease;
-pub(super) use membership::Membership;
-pub use membership::Proposal;
-pub(super) use peers::{PeerState, Peers};
-pub use role::RoleKind;
-pub(super) use role::{Role, not_primary};
-pub(super) use send::Replication;
-pub(super) use takeover::Phase;
-pub use timing::Timing;
-pub use verification::Standing;
-pub(super) use verification::Survey;
+pub(super) mod anti_entropy;
+pub(super) mod env;
+pub(super) mod fill;
+pub(super) mod follow;
+pub(super) mod lease;
+pub(super) mod peers;
+pub(super) mod phase;
+mod publish;
+pub(super) mod verification;

@@ -6,8 +6,8 @@ use embergrid_catalog::{AdaptiveTimeout, Replica};
 use embergrid_types::{Epoch, JoinId, NodeId, Seq};
 use smallvec::SmallVec;
 
-use super::{Sender, Timing};
-use crate::partition::replica::env::ReplicaEnv;
+use super::{env::ReplicaEnv, fill::Sender};
+use crate::partition::timing::Timing;
 
 /// The retransmission timeout grows linearly, up to this many times the first one.
 const MAX_BACKOFF: u32 = 8;

@@ -10,24 +10,16 @@ use std::collections::BTreeSet;
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Replica;
 use embergrid_types::{JoinId, NodeId, Position};
-use serde::{Deserialize, Serialize};
 
-use super::{Body, Proposal};
+use super::env::ReplicaEnv;
 use crate::partition::{
-    Effect,
-    replica::{env::ReplicaEnv, state::ReplicaState},
+    messages::{
+        effect::Effect,
+        frame::{Body, Standing},
+        proposal::Proposal,
+    },
+    replica::state::ReplicaState,
 };
-
-/// The result of comparing a copy with the log of an unverified primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
-    /// It has entries that the primary lacks, and that may be committed.
-    Ahead,
-    /// It has none, but may be behind itself.
-    NotAhead,
-    /// It has none, and is known to have every committed entry. So the primary has them too.
-    Vouches,
-}
 
 impl Standing {
     /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they

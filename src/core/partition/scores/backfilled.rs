@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::overwrite::was_read;
 use crate::{
-    partition::MapView,
+    partition::view::MapView,
     store::{Parts, Record},
 };
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::kept::is_settled;
 use crate::{
     binding::{Compiled, Decider, Decision},
-    partition::{MapView, draft::Draft},
+    partition::{draft::Draft, view::MapView},
     store::{Lineage, Record},
 };
 
@@ -100,15 +100,6 @@ impl MapView {
                     Some(from) if from.is_decisive || from.job.is_some() => from.is_decisive,
                     _ => scores.any(|score| decider.scores.contains(&score) && !row.is_null(score)),
                 }
-        })
-    }
-
-    /// The outcomes and rules that a row has, by the names of their columns.
-    pub fn decisions<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.deciders.iter().flat_map(|decider| decider.columns()).filter_map(|column| {
-            let schema = self.map.schema()?;
-            let text = RowRef::trusted(schema, record.value()).ok()?.value(column).as_str()?;
-            Some((schema.columns()[column].name.as_str(), text))
         })
     }
 }

@@ -5,10 +5,13 @@ use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};
 use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Key, Result, RowVersion};
 
-use super::{backfilled::with_features, overwrite::was_read};
+use super::{
+    backfilled::{ReplayMode, with_features},
+    overwrite::was_read,
+};
 use crate::{
     filter::read_scanned,
-    partition::{MapView, ReplayMode},
+    partition::view::MapView,
     store::{Parts, Record},
 };
 

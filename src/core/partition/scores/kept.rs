@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Decider},
-    partition::{MapView, draft::Draft},
+    partition::{draft::Draft, view::MapView},
     store::{Lineage, Record},
 };
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::overwrite::{score_of, score_reads};
 use crate::{
     binding::Compiled,
-    partition::MapView,
+    partition::view::MapView,
     store::{Parts, Record},
 };
 

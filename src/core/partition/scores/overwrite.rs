@@ -12,7 +12,7 @@ use embergrid_types::{Key, KeyRef};
 
 use crate::{
     binding::{Compiled, Decider},
-    partition::MapView,
+    partition::view::MapView,
     store::{Lineage, Record},
 };
 

@@ -7,7 +7,7 @@ use embergrid_definitions::expr::{Source, StepBudget};
 use embergrid_types::{BindingId, KeyRef};
 
 use crate::{
-    partition::MapView,
+    partition::view::MapView,
     store::{Lineage, Parts, Record},
 };
 

@@ -6,16 +6,26 @@ use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar},
 };
-use embergrid_types::{BindingId, Epoch, Error, MapId};
+use embergrid_types::{BindingId, Epoch, Error, Key, MapId};
 use smallvec::SmallVec;
 
 use crate::{
     binding::{Compiled, Scores},
-    partition::{
-        MapView, Ticket, draft::Draft, int_map::IntMap, upkeep::rescore_queue::RowKey, write::key_locks::OpId,
-    },
+    partition::{draft::Draft, int_map::IntMap, request::OpId, view::MapView},
     store::Lineage,
 };
+
+/// Names a score request. Epoch and nonce fence off the results of requests that are no longer valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket {
+    /// The epoch in which it was made.
+    pub epoch: Epoch,
+    /// Counts the requests of one primary.
+    pub nonce: u64,
+}
+
+/// Names a row of the partition.
+pub(crate) type RowKey = (MapId, Key);
 
 /// The purpose of a request for scores, for reasons or for the run of a processor.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use embergrid_base::row::{RowRef, enrichment::ContextStatus};
 
 use super::kept::is_settled;
-use crate::{binding::Compiled, partition::MapView, store::Record};
+use crate::{binding::Compiled, partition::view::MapView, store::Record};
 
 /// A binding whose scores a row lacks.
 #[derive(Clone, Copy, Debug)]

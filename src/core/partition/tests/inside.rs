@@ -2,7 +2,7 @@
 
 use embergrid_types::{Key, MapId, RequestId, SessionId};
 
-use crate::partition::{Core, Limits, primary::admission::Admission, replica::sessions::RequestStatus};
+use crate::partition::{Core, Limits, commit::admission::Admission, replica::sessions::RequestStatus};
 
 /// Whether a primary has heard every other replica lately.
 pub(crate) fn hears_everybody(core: &mut Core, now_us: u64) -> bool {

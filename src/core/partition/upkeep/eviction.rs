@@ -7,9 +7,10 @@ use embergrid_types::{MapId, Seq};
 
 use crate::{
     partition::{
-        Change, Effect,
-        primary::log_writer::NewEntry,
-        write::{WritePath, key_locks::MapKeyHash},
+        commit::{key_hash::MapKeyHash, log_writer::NewEntry},
+        messages::effect::Effect,
+        replica::entry::Change,
+        write::WritePath,
     },
     store::Record,
 };

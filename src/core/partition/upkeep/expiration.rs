@@ -3,11 +3,10 @@
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{MapId, Timestamp};
 
-use super::{expiry_queue::Due, queues::ScanBudget};
+use super::scan_budget::ScanBudget;
 use crate::{
     partition::{
-        Effect,
-        write::{WritePath, key_locks::MapKeyHash},
+        commit::key_hash::MapKeyHash, messages::effect::Effect, queues::expiry_queue::Due, write::WritePath,
     },
     store::Record,
 };

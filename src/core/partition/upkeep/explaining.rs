@@ -3,12 +3,14 @@
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{MapId, Result};
 
-use super::reasons_queue::Owed;
 use crate::{
     partition::{
-        Change, Effect, ReasonsTask, View,
-        primary::log_writer::{LogWriter, NewEntry},
+        commit::log_writer::{LogWriter, NewEntry},
+        messages::effect::{Effect, ReasonsTask},
+        queues::reasons_queue::Owed,
+        replica::entry::Change,
         scores::requests::Requester,
+        view::View,
     },
     store::Record,
 };

@@ -3,9 +3,10 @@
 use embergrid_types::Timestamp;
 
 use crate::partition::{
-    Change, Effect, Limits,
-    primary::log_writer::{LogWriter, NewEntry},
-    replica::sessions::Sessions,
+    commit::log_writer::{LogWriter, NewEntry},
+    limits::Limits,
+    messages::effect::Effect,
+    replica::{entry::Change, sessions::Sessions},
 };
 
 /// Keys outlive their window by up to this time, so that one entry expires all keys of such an interval.

@@ -6,16 +6,18 @@
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::WindowState;
 use embergrid_types::{MapId, Timestamp};
-use smallvec::SmallVec;
 
 use crate::{
     partition::{
-        Change, Definition, Effect, WindowChange,
-        primary::{
+        commit::{
             entities::committed,
             log_writer::{LogWriter, NewEntry},
         },
-        replica::{env::ReplicaEnv, window_states::Fold},
+        messages::effect::Effect,
+        replica::{
+            entry::Change,
+            window_states::{Definition, Fold, WindowChange},
+        },
     },
     store::Record,
 };
@@ -24,45 +26,6 @@ use crate::{
 const DROPPED_PER_TICK: usize = 256;
 /// The pause before the next of them.
 const DROP_PAUSE_US: u64 = 1_000;
-/// Shards that are swept while a window state is retained, at least.
-const SHARDS_PER_RETENTION: u64 = 32;
-/// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might
-/// never reach the last.
-const MAX_PAUSE_US: u64 = 600_000_000;
-
-/// The sweep of each map with rolling features. Every tick asks when the next is due, so the first is kept
-/// inline.
-#[derive(Debug, Default)]
-pub(crate) struct Sweeps(SmallVec<[Sweep; 1]>);
-
-#[derive(Debug)]
-struct Sweep {
-    map: MapId,
-    next_us: u64,
-    pause_us: u64,
-    shard: usize,
-    /// Window states that were found idle.
-    idle: Vec<Record>,
-}
-
-impl Sweeps {
-    /// Begins to sweep a map. Partitions begin at different times.
-    pub(crate) fn begin(&mut self, map: MapId, definition: &Definition, env: &ReplicaEnv) {
-        let pause_us = definition.layout.retention_ms().unsigned_abs() * 1_000 / SHARDS_PER_RETENTION;
-        let pause_us = pause_us.min(MAX_PAUSE_US);
-        let next_us = env.now.mono_us + pause_us / 256 * u64::from(env.partition.0 % 256 + 1);
-        self.keep_maps(|other| other != map);
-        self.0.push(Sweep { map, next_us, pause_us, shard: 0, idle: Vec::new() });
-    }
-
-    pub(crate) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
-        self.0.retain(|sweep| is_kept(sweep.map));
-    }
-
-    pub(crate) fn next_due_us(&self) -> Option<u64> {
-        self.0.iter().map(|sweep| sweep.next_us).min()
-    }
-}
 
 /// Takes the next step of a sweep that is due.
 pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {

@@ -6,27 +6,13 @@
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId};
 
-use super::queues::ScanBudget;
+use super::scan_budget::ScanBudget;
 use crate::{
-    partition::write::WritePath,
-    store::{Record, SHARDS, Writer},
+    partition::{queues::incomplete_rows::IncompleteRows, write::WritePath},
+    store::Record,
 };
 
-/// The shards that are still to be scanned, by map and index.
-#[derive(Debug, Default)]
-pub(crate) struct IncompleteRows(Vec<(MapId, usize)>);
-
 impl IncompleteRows {
-    /// The search in the committed rows of a store. It visits none of them yet.
-    pub(crate) fn of(store: &Writer) -> Self {
-        let maps = store.maps().filter(|map| store.has_incomplete_rows(*map));
-        IncompleteRows(maps.flat_map(|map| (0..SHARDS).map(move |shard| (map, shard))).collect())
-    }
-
-    pub(crate) fn next_due_us(&self, now_us: u64) -> Option<u64> {
-        (!self.0.is_empty()).then_some(now_us)
-    }
-
     /// Scans the next shards, and queues the rows that it finds.
     pub(crate) fn scan(path: &mut WritePath<'_>) {
         let mut budget = ScanBudget::default();

@@ -1,15 +1,12 @@
-//! Background work of a primary: late scores, reasons, expiry and eviction.
+//! Background work of a primary: late scores, reasons, expiry and eviction. Most of it is found in the
+//! [`queues`](super::queues).
 
 pub(super) mod eviction;
 pub(super) mod expiration;
-pub(super) mod expired_events;
-pub(super) mod expiry_queue;
 pub(super) mod explaining;
 pub(super) mod idempotency_keys;
 pub(super) mod idle_entities;
-pub(super) mod idle_rows;
-pub(super) mod incomplete_rows;
-pub(super) mod queues;
-pub(super) mod reasons_queue;
-pub(super) mod rescore_queue;
+mod idle_rows;
+mod incomplete_rows;
 pub(super) mod rescoring;
+mod scan_budget;

@@ -8,17 +8,18 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, RowVersion};
 use smallvec::SmallVec;
 
-use super::rescore_queue::RowKey;
 use crate::{
     binding::Scores,
     partition::{
-        Change, Effect, MapView, ScoreTask, Ticket, View,
+        commit::log_writer::{LogWriter, NewEntry},
         draft::Draft,
-        primary::log_writer::{LogWriter, NewEntry},
+        messages::effect::{Effect, ScoreTask},
+        replica::entry::Change,
         scores::{
             kept::is_settled,
-            requests::{Requester, ScoreSet},
+            requests::{Requester, RowKey, ScoreSet, Ticket},
         },
+        view::{MapView, View},
     },
     store::{Lineage, Parts, Record},
 };

@@ -4,7 +4,7 @@ use embergrid_base::row::Kind;
 use embergrid_definitions::enrich::Section;
 use embergrid_types::{Error, Result, shown_name};
 
-use crate::partition::MapView;
+use super::MapView;
 
 impl MapView {
     /// The names of the entities of its context windows, each once.

@@ -6,7 +6,7 @@ use embergrid_base::row::{Editor, RowRef, Scalar, Schema, entity_key, latest::SI
 use embergrid_catalog::{Catalog, Map};
 use embergrid_types::{Error, Key, KeyKind, KeyRef, MapId, Result};
 
-use crate::partition::Ttl;
+use crate::partition::request::Ttl;
 
 /// The column of the event time in every latest map.
 const TIME: usize = 0;

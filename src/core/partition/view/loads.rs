@@ -15,10 +15,8 @@ use embergrid_definitions::{
 };
 use embergrid_types::{Class, Error, Key, WindowKey};
 
-use crate::{
-    partition::{MapView, Outcome, View},
-    store::Record,
-};
+use super::{MapView, View};
+use crate::{partition::request::Outcome, store::Record};
 
 impl MapView {
     /// Whether writes read windows of other entities, or other maps.
@@ -135,5 +133,14 @@ impl MapView {
             return error;
         }
         error.hint(LABEL_WITHOUT_ROW)
+    }
+
+    /// The outcomes and rules that a row has, by the names of their columns.
+    pub fn decisions<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.deciders.iter().flat_map(|decider| decider.columns()).filter_map(|column| {
+            let schema = self.map.schema()?;
+            let text = RowRef::trusted(schema, record.value()).ok()?.value(column).as_str()?;
+            Some((schema.columns()[column].name.as_str(), text))
+        })
     }
 }

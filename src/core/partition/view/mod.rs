@@ -1,5 +1,6 @@
 //! The part of the catalog that partitions work with.
 
+pub(super) mod candidate;
 mod dependencies;
 pub(super) mod drift;
 pub(super) mod entities;
@@ -8,6 +9,7 @@ mod loads;
 pub(super) mod memory_pool;
 pub(super) mod redaction;
 pub(super) mod sources;
+pub(super) mod update_job;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,8 +26,13 @@ use embergrid_definitions::{
 use embergrid_types::{BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId};
 use serde::{Deserialize, Serialize};
 
-use self::dependencies::Dependencies;
-use super::{CandidateView, LatestPlan, SplitView, UpdateJob, UpdatePlan};
+use self::{
+    candidate::CandidateView,
+    dependencies::Dependencies,
+    latest::LatestPlan,
+    sources::SplitView,
+    update_job::{UpdateJob, UpdatePlan},
+};
 use crate::binding::{Compiled, Decider, compile_all};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.

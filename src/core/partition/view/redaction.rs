@@ -8,9 +8,10 @@
 use embergrid_base::row::{RowRef, Scalar, with_scores};
 use embergrid_types::{Error, Result};
 
+use super::MapView;
 use crate::{
     binding::Compiled,
-    partition::{MapView, Outcome},
+    partition::request::Outcome,
     store::{Lineage, Parts, Record},
 };
 

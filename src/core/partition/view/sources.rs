@@ -5,10 +5,22 @@ use std::{collections::BTreeMap, sync::Arc};
 use embergrid_api::resource::source::WriteMode;
 use embergrid_base::row::{Builder, Kind, Patch, Patcher, Scalar, Schema};
 use embergrid_catalog::{Catalog, Connector, DeleteEffect, Map, RunState, Source};
-use embergrid_types::{ConnectorId, Key, MapId, Result, SplitId};
+use embergrid_types::{ConnectorId, Key, MapId, Offset, Result, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{partition::SplitView, store::SourceMark};
+use crate::store::SourceMark;
+
+/// An open split, as partitions know it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SplitView {
+    /// The map of its source.
+    pub map: MapId,
+    /// The watermark of a partition that has stored none, or a lower one.
+    pub start: Offset,
+    /// The resource version whose batches are taken; none while the source should not run.
+    pub resource_version: Option<u64>,
+    pub(crate) rules: Arc<SourceRules>,
+}
 
 /// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state
 /// map.

@@ -14,7 +14,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::operation::Operation;
 use crate::{
-    partition::{Answer, MapView, Op, Outcome, PutMode, RowEdit, Ttl, primary::log_writer::LogWriter},
+    partition::{
+        commit::log_writer::LogWriter,
+        messages::invocation::RowEdit,
+        replica::entry::Answer,
+        request::{Op, Outcome, PutMode, Ttl},
+        view::MapView,
+    },
     store::{Parts, Record, SourceMark},
 };
 

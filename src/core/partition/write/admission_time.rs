@@ -6,7 +6,7 @@ use embergrid_definitions::{enrich::check_admission, rolling::Plan};
 use embergrid_types::Result;
 
 use super::operation::Operation;
-use crate::partition::primary::log_writer::LogWriter;
+use crate::partition::commit::log_writer::LogWriter;
 
 /// The greatest distance between the time of a batch and the clock of a primary that accepts it, in
 /// microseconds.

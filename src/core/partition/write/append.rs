@@ -6,7 +6,11 @@ use smallvec::smallvec;
 
 use super::{Next, Stage, WritePath, operation::Operation, policy::Issuer};
 use crate::{
-    partition::{Answer, Change, Changes, Effect, Op, Outcome},
+    partition::{
+        messages::effect::Effect,
+        replica::entry::{Answer, Change, Changes},
+        request::{Op, Outcome},
+    },
     store::Record,
 };
 

@@ -18,8 +18,13 @@ use super::{
 };
 use crate::{
     partition::{
-        Change, Effect, Op, Outcome, Served, WindowChange, delivery::outbox::outbox_puts, draft::Draft,
-        primary::log_writer::LogWriter, scores::requests::ScoreSet,
+        commit::log_writer::LogWriter,
+        delivery::outbox::outbox_puts,
+        draft::Draft,
+        messages::effect::Effect,
+        replica::{entry::Change, window_states::WindowChange},
+        request::{Op, Outcome},
+        scores::{canary::Served, requests::ScoreSet},
     },
     store::{Lineage, Parts, Record},
 };

@@ -5,7 +5,10 @@ use super::{
     Next, Stage, WritePath,
     operation::{Operation, Write},
 };
-use crate::partition::{Effect, ServedBy, scores::canary::Assignment};
+use crate::partition::{
+    messages::effect::Effect,
+    scores::canary::{Assignment, ServedBy},
+};
 
 impl WritePath<'_> {
     #[inline]

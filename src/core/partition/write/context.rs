@@ -10,13 +10,17 @@ use embergrid_types::{Error, SchemaId, Timestamp, Turn};
 
 use super::{
     Next, Stage, WritePath,
-    key_locks::OpId,
     operation::{Operation, Write},
     parking::Parked,
     reads::Reads,
     wake::Wake,
 };
-use crate::partition::{Effect, MemoryPermit, ReadId, delivery::turns::skip_turns};
+use crate::partition::{
+    delivery::turns::skip_turns,
+    lookup_memory::MemoryPermit,
+    messages::{effect::Effect, exchange::ReadId},
+    request::OpId,
+};
 
 /// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the
 /// entry for the backups.

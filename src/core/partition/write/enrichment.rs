@@ -20,9 +20,11 @@ use super::{
 };
 use crate::{
     partition::{
-        Effect, MapView, Op,
+        commit::log_writer::LogWriter,
         delivery::outbox::{Outgoing, check_targets},
-        primary::log_writer::LogWriter,
+        messages::effect::Effect,
+        request::Op,
+        view::MapView,
     },
     store::Record,
 };

@@ -14,19 +14,21 @@ use embergrid_types::Result;
 
 use super::{
     admission_time::admission_time,
+    expired_events::remove_incomplete,
     operation::{Operation, Write},
     refresh::Refresh,
 };
 use crate::{
     partition::{
-        Effect, MapView, Request, WindowChange,
-        draft::text_bytes,
-        primary::{
+        commit::{
             entities::{AdmittedEvent, committed},
             log_writer::LogWriter,
         },
-        replica::window_states::{Fold, entity_of, window_state_in},
-        upkeep::expired_events::remove_incomplete,
+        draft::text_bytes,
+        messages::effect::Effect,
+        replica::window_states::{Fold, WindowChange, entity_of, window_state_in},
+        request::Request,
+        view::MapView,
     },
     store::Record,
 };

@@ -4,13 +4,13 @@ use embergrid_base::row::{Builder, Scalar, Writer, check_entity};
 use embergrid_definitions::rolling::Plan;
 use embergrid_types::{Result, Timestamp};
 
+use super::expired_events::remove_incomplete;
 use crate::{
     partition::{
-        MapView, Outcome, Request,
-        primary::{entities::committed, log_writer::LogWriter},
+        commit::{entities::committed, log_writer::LogWriter},
         replica::window_states::{entity_of, window_state_in},
-        upkeep::expired_events::remove_incomplete,
-        view::entities::no_features,
+        request::{Outcome, Request},
+        view::{MapView, entities::no_features},
     },
     store::Record,
 };

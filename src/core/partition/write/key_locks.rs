@@ -1,23 +1,8 @@
 //! Per-key FIFO locks.
 
-use embergrid_types::MapId;
 use smallvec::SmallVec;
 
-use crate::{partition::int_map::IntMap, store::KeyHash};
-
-/// Names an operation that cannot be completed at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct OpId(pub(crate) u64);
-
-/// The hash of a key and its map. Two keys that collide share a lock, which costs time and nothing else.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct MapKeyHash(u64);
-
-impl MapKeyHash {
-    pub(crate) fn of(map: MapId, hash: KeyHash) -> MapKeyHash {
-        MapKeyHash(hash.number() ^ u64::from(map.0).wrapping_mul(0xD6E8_FEB8_6659_FD93))
-    }
-}
+use crate::partition::{commit::key_hash::MapKeyHash, int_map::IntMap, request::OpId};
 
 /// The locks that are held or waited for.
 #[derive(Debug, Default)]

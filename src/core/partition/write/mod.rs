@@ -14,7 +14,9 @@ use self::{
     process::ProcessorCall,
     reads::Reads,
 };
-use super::{Effect, Request, View, primary::log_writer::LogWriter};
+use crate::partition::{
+    commit::log_writer::LogWriter, messages::effect::Effect, request::Request, view::View,
+};
 
 /// The position of an operation on the path, with the data that it has there.
 #[derive(Debug)]
@@ -85,7 +87,8 @@ impl WritePath<'_> {
 /// The result of a stage.
 enum Next {
     Go(Stage),
-    /// The operation is parked until a [`Wake`], which is `Deadline` at `until_us` on the monotonic clock.
+    /// The operation is parked until a [`Wake`](wake::Wake), which is `Deadline` at `until_us` on the
+    /// monotonic clock.
     Wait {
         stage: Stage,
         until_us: Option<u64>,
@@ -128,7 +131,7 @@ impl Stage {
 }
 
 // The stages.
-pub(super) mod append;
+mod append;
 mod assemble;
 mod compute;
 mod context;
@@ -149,14 +152,15 @@ mod action;
 mod admission_time;
 mod enrichment;
 mod events;
+pub(super) mod expired_events;
 mod features;
-pub(super) mod invocation;
-pub(super) mod key_locks;
+pub(super) mod issuers;
+mod key_locks;
 pub(super) mod operation;
 mod owned_labels;
 pub(super) mod policy;
 mod predecessors;
 mod reads;
-pub(super) mod record;
+mod record;
 mod refresh;
 mod stored_event;

@@ -9,17 +9,19 @@ use embergrid_types::{Error, Precedence, Result};
 
 use super::{
     action::Lifetime,
-    key_locks::{MapKeyHash, OpId},
     policy::{Issuer, Policy},
 };
 use crate::{
     binding::Compiled,
     partition::{
-        MapView, MemoryPermit, Op, Origin, ProcessorOutput, Request, View,
+        commit::{entities::AdmittedEvent, key_hash::MapKeyHash, log_writer::LogWriter},
         delivery::outbox::Outgoing,
         draft::Draft,
-        primary::{entities::AdmittedEvent, log_writer::LogWriter},
+        lookup_memory::MemoryPermit,
+        messages::invocation::ProcessorOutput,
+        request::{Op, OpId, Origin, Request},
         scores::{canary::Assignment, kept::KeptScores, overwrite::Overwrite, requests::ScoreSet},
+        view::{MapView, View},
     },
     store::{KeyHash, Record},
 };

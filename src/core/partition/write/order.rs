@@ -5,11 +5,11 @@ use embergrid_base::mutant::Mutant;
 
 use super::{
     Next, Stage, WritePath,
-    key_locks::OpId,
     operation::{Operation, Write},
     parking::{OperationTable, Parked},
     wake::Wake,
 };
+use crate::partition::request::OpId;
 
 impl WritePath<'_> {
     #[inline]

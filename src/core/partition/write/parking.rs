@@ -8,7 +8,8 @@ use embergrid_types::{Key, MapId, cold_sort_by_key};
 
 use super::{
     Stage, WritePath,
-    key_locks::{KeyLocks, OpId},
+    issuers::{source::Ingestion, update::Updates},
+    key_locks::KeyLocks,
     operation::{Operation, Write},
     policy::Issuer,
     predecessors::Predecessors,
@@ -16,10 +17,9 @@ use super::{
 };
 use crate::{
     partition::{
-        Request,
+        commit::admission::Cost,
         int_map::IntMap,
-        primary::admission::Cost,
-        producers::{source::Ingestion, update::Updates},
+        request::{OpId, Request},
         sorted_queue::SortedQueue,
     },
     store::prefetch_value,

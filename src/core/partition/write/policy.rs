@@ -6,7 +6,11 @@ use embergrid_catalog::UpdateMode;
 use embergrid_definitions::enrich::Dating;
 use embergrid_types::JobId;
 
-use crate::partition::{Op, PutMode, SnapshotKind, SourceRecord, SourceRules, View};
+use crate::partition::{
+    messages::source_batch::{SnapshotKind, SourceRecord},
+    request::{Op, PutMode},
+    view::{View, sources::SourceRules},
+};
 
 /// The producer of an operation. Only a client's has a reply of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

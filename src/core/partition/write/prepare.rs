@@ -15,7 +15,7 @@ use super::{
     refresh::{Refresh, keep_missing_on_repeat},
     stored_event::{keep_fixed_columns, mark_corrected},
 };
-use crate::partition::{Effect, delivery::turns::skip_turns};
+use crate::partition::{delivery::turns::skip_turns, messages::effect::Effect};
 
 impl WritePath<'_> {
     #[inline]

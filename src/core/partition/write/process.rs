@@ -5,11 +5,18 @@ use std::sync::Arc;
 use embergrid_catalog::{Invocation, ProcessorVersion};
 use embergrid_types::Result;
 
-use super::{Next, Stage, WritePath, key_locks::OpId, operation::Operation, wake::Wake};
+use super::{Next, Stage, WritePath, operation::Operation, wake::Wake};
 use crate::{
     partition::{
-        Effect, MapView, ProcessorOutput, ProcessorTask, primary::entities::committed,
-        replica::window_states::entity_of, scores::requests::Requester,
+        commit::entities::committed,
+        messages::{
+            effect::Effect,
+            invocation::{ProcessorOutput, ProcessorTask},
+        },
+        replica::window_states::entity_of,
+        request::OpId,
+        scores::requests::Requester,
+        view::MapView,
     },
     store::Record,
 };

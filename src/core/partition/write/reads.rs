@@ -12,12 +12,18 @@ use embergrid_types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestam
 use smallvec::SmallVec;
 
 use super::{
-    key_locks::OpId,
     operation::{Operation, Write},
     refresh::Refresh,
 };
 use crate::{
-    partition::{Announcement, Effect, Exchange, Read, ReadId, primary::log_writer::LogWriter},
+    partition::{
+        commit::log_writer::LogWriter,
+        messages::{
+            effect::Effect,
+            exchange::{Announcement, Exchange, Read, ReadId},
+        },
+        request::OpId,
+    },
     store::Record,
 };
 

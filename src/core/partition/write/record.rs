@@ -26,15 +26,20 @@ use super::{
     Stage, WritePath,
     action::{Lifetime, patched},
     append::Completion,
+    expired_events::newest_expired,
+    issuers::sweep::{is_stale, keep_row},
     operation::Operation,
     resolve::check_schema,
 };
 use crate::{
     partition::{
-        Change, MapView, OnDelete, Op, Outcome, RecordOp, Replacement, ReplacementKind, SourceRecord,
-        SourceRules,
-        producers::sweep::{is_stale, keep_row},
-        upkeep::expired_events::newest_expired,
+        messages::source_batch::{RecordOp, Replacement, ReplacementKind, SourceRecord},
+        replica::entry::Change,
+        request::{Op, Outcome},
+        view::{
+            MapView,
+            sources::{OnDelete, SourceRules},
+        },
     },
     store::{Record, SourceMark},
 };

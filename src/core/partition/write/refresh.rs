@@ -24,8 +24,8 @@ use embergrid_types::{JoinId, Result};
 use super::operation::{Operation, Write};
 use crate::{
     partition::{
-        MapView,
         scores::{kept::is_settled, overwrite::Overwrite},
+        view::MapView,
     },
     store::Record,
 };

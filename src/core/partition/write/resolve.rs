@@ -20,7 +20,10 @@ use super::{
     process::ProcessorCall,
 };
 use crate::{
-    partition::{Change, Effect, MapView, Outcome, primary::log_writer::memory_limit_error},
+    partition::{
+        limits::memory_limit_error, messages::effect::Effect, replica::entry::Change, request::Outcome,
+        view::MapView,
+    },
     store::{Parts, Record},
 };
 

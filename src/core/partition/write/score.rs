@@ -8,7 +8,6 @@ use embergrid_types::{Class, Result};
 
 use super::{
     Next, Stage, WritePath,
-    key_locks::OpId,
     operation::{Operation, Write},
     parking::Parked,
     wake::Wake,
@@ -16,11 +15,12 @@ use super::{
 use crate::{
     binding::Scores,
     partition::{
-        Effect, ScoreTask, ServedBy, Ticket,
         draft::Draft,
+        messages::effect::{Effect, ScoreTask},
+        request::OpId,
         scores::{
-            canary::Assignment,
-            requests::{Requester, ScoreSet},
+            canary::{Assignment, ServedBy},
+            requests::{Requester, ScoreSet, Ticket},
         },
     },
 };

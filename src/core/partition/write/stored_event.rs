@@ -25,7 +25,11 @@ use super::{
     operation::{Operation, Write},
     policy::Issuer,
 };
-use crate::partition::{MapView, Op, primary::log_writer::LogWriter, view::redaction::EVENT_IS_STORED};
+use crate::partition::{
+    commit::log_writer::LogWriter,
+    request::Op,
+    view::{MapView, redaction::EVENT_IS_STORED},
+};
 
 /// The columns in which a write differs from a stored event, other than those that any write may set.
 #[derive(Debug, Default)]

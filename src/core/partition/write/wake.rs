@@ -6,12 +6,16 @@ use embergrid_types::{Error, MapId};
 
 use super::{
     Stage, WritePath,
-    key_locks::OpId,
     operation::{Operation, Write},
 };
 use crate::partition::{
-    Effect, MapView, Op, ProcessorOutput, ServedBy,
-    scores::{canary::Assignment, requests::ScoreSet},
+    messages::{effect::Effect, invocation::ProcessorOutput},
+    request::{Op, OpId},
+    scores::{
+        canary::{Assignment, ServedBy},
+        requests::ScoreSet,
+    },
+    view::MapView,
 };
 
 /// The reason why an operation is resumed.

@@ -16,9 +16,12 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{CatalogVersion, MapId, Position, Seq, Timestamp};
 use segment::{ENTRY_BYTES, SEGMENT_BYTES, Segment};
 
-use super::packed::{EntryRef, Handle, PutRef};
+use super::{
+    entry::{Change, Entry},
+    packed::{EntryRef, Handle, PutRef},
+};
 use crate::{
-    partition::{Change, Entry, Limits},
+    partition::limits::Limits,
     store::{Record, Writer},
 };
 

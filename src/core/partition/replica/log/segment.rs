@@ -3,9 +3,9 @@
 use embergrid_types::{MapId, Position, Seq};
 
 use crate::{
-    partition::{
-        Entry,
-        replica::packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
+    partition::replica::{
+        entry::Entry,
+        packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
     },
     store::prefetch_range,
 };

@@ -1,7 +1,7 @@
 use embergrid_types::{Epoch, Generation, JoinId, Key, RequestId, SessionId};
 
 use super::*;
-use crate::partition::{Answered, Outcome};
+use crate::partition::{replica::entry::Answered, request::Outcome};
 
 /// An entry without changes whose seq takes two bytes, with its offset.
 const EMPTY_BYTES: usize = 10;

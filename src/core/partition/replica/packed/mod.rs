@@ -28,10 +28,8 @@ pub(crate) use read::{EntryRef, PutRef};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 pub(crate) use write::Packer;
 
-use crate::{
-    partition::{Answer, Entry},
-    store::Record,
-};
+use super::entry::{Answer, Entry};
+use crate::store::Record;
 
 /// The longest row that the retained log copies. For a longer one, a handle takes less memory.
 pub(crate) const MAX_INLINE_BYTES: usize = 168;

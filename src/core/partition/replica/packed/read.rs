@@ -9,7 +9,13 @@ use smallvec::SmallVec;
 
 use super::{Details, Handle, MAX_INLINE_BYTES, MAX_NUMBER_BYTES, flag, kind};
 use crate::{
-    partition::{Answered, Change, Entry, Outcome, WindowChange},
+    partition::{
+        replica::{
+            entry::{Answered, Change, Entry},
+            window_states::WindowChange,
+        },
+        request::Outcome,
+    },
     store::{Record, RecordRef},
 };
 

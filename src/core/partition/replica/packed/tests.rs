@@ -6,7 +6,13 @@ use embergrid_types::{
 use proptest::{collection::vec, option, prelude::*, sample::Index};
 
 use super::*;
-use crate::partition::{Answered, Change, Outcome, WindowChange};
+use crate::partition::{
+    replica::{
+        entry::{Answered, Change},
+        window_states::WindowChange,
+    },
+    request::Outcome,
+};
 
 /// Few enough to be equal often, on both sides of the inline limit.
 fn row() -> impl Strategy<Value = Record> {

@@ -5,7 +5,7 @@ use embergrid_types::{Seq, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{KeptAnswer, Session, Sessions};
-use crate::partition::EvictedSession;
+use crate::partition::replica::entry::EvictedSession;
 
 /// The record of one session, or a part of it. Parts are merged, in any order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -121,9 +121,13 @@ impl Sessions {
 mod tests {
     use embergrid_types::{RequestId, Seq, SessionId, Timestamp};
 
+    use super::{SessionCopy, Sessions};
     use crate::partition::{
-        Answered, EvictedSession, Limits,
-        replica::sessions::{RequestStatus, SessionCopy, Sessions, tests::answer_to},
+        limits::Limits,
+        replica::{
+            entry::{Answered, EvictedSession},
+            sessions::{RequestStatus, tests::answer_to},
+        },
     };
 
     #[test]

@@ -10,7 +10,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, RequestId, SessionId};
 
 use super::{Session, Sessions};
-use crate::partition::EvictedSession;
+use crate::partition::replica::entry::EvictedSession;
 
 /// Evicted sessions that are remembered. With more of them, new sessions are refused: a session that is
 /// forgotten could have a retry executed a second time.
@@ -128,9 +128,9 @@ mod tests {
 
     use super::*;
     use crate::partition::{
-        Limits,
+        limits::Limits,
         replica::sessions::{RequestStatus, tests::answer_to},
-        write::key_locks::OpId,
+        request::OpId,
     };
 
     fn sessions(limit: usize) -> Sessions {

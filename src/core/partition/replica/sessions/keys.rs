@@ -10,7 +10,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{KeyUser, MapId, RequestId, SessionId, Timestamp};
 
 use super::{KeptAnswer, Records, Session, Sessions, kept_bytes};
-use crate::partition::{Answer, Answered};
+use crate::partition::replica::entry::{Answer, Answered};
 
 /// About what a key takes beside its answers: its record and its item in the queue, in tables that are two
 /// thirds full.
@@ -194,9 +194,9 @@ mod tests {
 
     use super::*;
     use crate::partition::{
-        Limits,
+        limits::Limits,
         replica::sessions::{RequestStatus, tests::answer_to},
-        write::key_locks::OpId,
+        request::OpId,
     };
 
     fn id(key: u64, number: u64) -> RequestId {

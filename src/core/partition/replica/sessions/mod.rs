@@ -28,10 +28,9 @@ pub(crate) use keys::keyed_bytes_of;
 use serde::{Deserialize, Serialize};
 
 use self::keys::Keys;
+use super::entry::{Answer, Answered};
 use crate::{
-    partition::{
-        Answer, Answered, Limits, int_map::IntMap, sorted_queue::SortedQueue, write::key_locks::OpId,
-    },
+    partition::{int_map::IntMap, limits::Limits, request::OpId, sorted_queue::SortedQueue},
     store::{prefetch_range, prefetch_value},
 };
 
@@ -396,7 +395,7 @@ fn remember(sessions: &mut BTreeSet<SessionId>, session: SessionId) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::Outcome;
+    use crate::partition::request::Outcome;
 
     /// A plain answer to a request that acknowledges nothing.
     pub(crate) fn answer_to(id: RequestId) -> Answered {

@@ -9,7 +9,11 @@ use embergrid_types::Error;
 
 use super::{KeptAnswer, Session, Sessions};
 use crate::{
-    partition::{Answer, Op, Outcome, scores::erased::only_scores},
+    partition::{
+        replica::entry::Answer,
+        request::{Op, Outcome},
+        scores::erased::only_scores,
+    },
     store::{Record, Writer},
 };
 

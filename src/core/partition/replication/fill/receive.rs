@@ -5,9 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, Key, MapId, RowVersion, Seq};
 
-use super::Part;
 use crate::{
-    partition::{Change, Entry, Limits, Verdict, replica::state::ReplicaState},
+    partition::{
+        limits::Limits,
+        messages::frame::Verdict,
+        replica::{
+            entry::{Change, Entry},
+            snapshot::Part,
+            state::ReplicaState,
+        },
+    },
     store::Record,
 };
 

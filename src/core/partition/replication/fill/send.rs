@@ -4,12 +4,9 @@ use std::{sync::Arc, vec};
 
 use embergrid_types::{Epoch, MapId, Position, Seq};
 
-use super::{PART_BYTES, Part, shipping::Shipper};
+use super::{PART_BYTES, shipping::Shipper};
 use crate::{
-    partition::{
-        Entry, LogRange,
-        replica::{sessions, state::ReplicaState},
-    },
+    partition::replica::{entry::Entry, log::LogRange, sessions, snapshot::Part, state::ReplicaState},
     store::Record,
 };
 

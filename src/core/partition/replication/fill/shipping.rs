@@ -11,10 +11,12 @@ use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Configuration;
 use embergrid_types::{Epoch, Position, Seq};
 
-use super::{PART_BYTES, Part};
-use crate::partition::{
-    Entry, LogRange,
-    replica::{log::is_unbroken, state::ReplicaState},
+use super::PART_BYTES;
+use crate::partition::replica::{
+    entry::Entry,
+    log::{LogRange, is_unbroken},
+    snapshot::Part,
+    state::ReplicaState,
 };
 
 /// The size of a page while the shipping catches up with entries that were written since it began.
@@ -163,7 +165,7 @@ mod tests {
 
     use super::*;
     use crate::partition::{
-        Limits,
+        limits::Limits,
         replica::persistence::{Mode, Persistence},
         tests::bench::{Bench, put},
     };

@@ -4,8 +4,9 @@ use embergrid_types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{
-    BatchReply, OnDelete, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord,
-    SourceRules, SplitRange, SplitView,
+    BatchReply, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord, SplitRange,
+    SplitView,
+    view::sources::{OnDelete, SourceRules},
 };
 
 /// The split of another source, and two of the source under test.

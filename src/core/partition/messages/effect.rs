@@ -1,0 +1,190 @@
+//! Effects: the output of a [`Core`](crate::partition::Core).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use embergrid_catalog::{Map, Replica};
+use embergrid_definitions::{enrich::Incident, rolling::Untimely};
+use embergrid_types::{Epoch, Error, Generation, JoinId, Key, MapId, NodeId, PartitionId, Position, Seq};
+
+use super::{
+    exchange::Exchange, frame::Frame, invocation::ProcessorTask, proposal::Proposal, reply::WorkReply,
+};
+use crate::{
+    binding::Compiled,
+    partition::{
+        replica::{entry::Entry, log::LogRange},
+        request::{Origin, Outcome, Request},
+        scores::{canary::Served, decisions::Decided, requests::Ticket},
+        view::{MapView, drift::NewLabel},
+    },
+    store::Record,
+};
+
+/// An action that the caller carries out for the core.
+#[derive(Debug)]
+pub enum Effect {
+    /// Compute scores, and hand them back as [`Input::Scored`](crate::partition::Input::Scored). The result
+    /// may take any time, but must come while the replica [wants](crate::partition::Core::wants) it.
+    Score(ScoreTask),
+    /// Compute reasons, and hand them back as [`Input::Explained`](crate::partition::Input::Explained). The
+    /// result may take any time, but must come.
+    Explain(ReasonsTask),
+    /// Run a processor, and hand its output back as [`Input::Invoked`](crate::partition::Input::Invoked). The
+    /// result must come: a key is locked meanwhile.
+    Invoke(Box<ProcessorTask>),
+    /// Send a reply to a client.
+    Reply {
+        /// The origin of the request.
+        origin: Origin,
+        /// The answer.
+        answer: Result<Outcome, Error>,
+    },
+    /// Send a reply to a source or a job.
+    WorkReply(Origin, Result<WorkReply, Error>),
+    /// Forward an unresolved request to the node that the role was handed to. The request
+    /// keeps its id, and the answer goes to its origin. A caller that cannot forward may refuse it as a
+    /// request for another primary.
+    Forward {
+        /// The node of the new primary.
+        to: NodeId,
+        /// The request as it came.
+        request: Box<Request>,
+    },
+    /// Publish an entry that is committed and applied here, whatever the replica's role. Entries come in
+    /// order, each once, unless that is [turned off](crate::partition::Core::set_publishing).
+    Publish(Arc<Entry>),
+    /// Account for an entry that a primary commits while a node is at its memory limit.
+    Grown {
+        /// The entry.
+        seq: Seq,
+        /// See [`Entry::added_bytes`].
+        added: usize,
+        /// See [`Entry::trimmed_bytes`].
+        trimmed: usize,
+    },
+    /// Send a frame to another replica. Frames may be lost.
+    Send {
+        /// The receiver.
+        to: Replica,
+        /// The frame.
+        frame: Frame,
+    },
+    /// Send a message to the primary of a partition, which may be this one. Messages may be lost.
+    Exchange {
+        /// The partition.
+        to: PartitionId,
+        /// The message.
+        message: Exchange,
+        /// Whether an earlier attempt has had no answer in time.
+        is_repeat: bool,
+    },
+    /// Propose a change of the configuration to the control group, as a compare-and-set on the epoch. A lost
+    /// proposal is made again.
+    Propose {
+        /// The partition.
+        partition: PartitionId,
+        /// The generation that it must have.
+        generation: Generation,
+        /// The epoch that it must have.
+        epoch: Epoch,
+        /// The change.
+        change: Proposal,
+    },
+    /// Read entries from disk, and hand them back as [`Input::LogRead`](crate::partition::Input::LogRead): as
+    /// many as are there.
+    ReadLog {
+        /// The learner that has missed them.
+        learner: JoinId,
+        /// The entries.
+        range: LogRange,
+    },
+    /// Alert the operator: the replicas hold different rows, and nobody can say which are right.
+    Differ(Difference),
+    /// Count an event of this map that is out of order.
+    Untimely(Arc<Map>, Untimely),
+    /// Count an irregularity in the enrichment of this map.
+    Incident(Arc<Map>, Incident),
+    /// Count a decision.
+    Decided(Decided),
+    /// Count a label.
+    Labelled(NewLabel),
+    /// Compare the revisions of a binding on this row, if there is time.
+    Served(Served),
+    /// Count a fill of this replica that begins.
+    Fill(FillKind),
+}
+
+impl Effect {
+    /// The first attempt to send a message, or an answer.
+    pub(crate) fn exchange(to: PartitionId, message: Exchange) -> Self {
+        Effect::Exchange { to, message, is_repeat: false }
+    }
+}
+
+/// The checksums of replicas that hold different rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The entry as of which they were compared.
+    pub at: Position,
+    /// The primary's checksum.
+    pub checksum: u64,
+    /// The checksums of the other in-sync replicas.
+    pub others: Vec<(JoinId, u64)>,
+}
+
+/// The two ways to fill a learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FillKind {
+    /// It gets a copy of the whole partition.
+    Copy,
+    /// It keeps its state, and gets the entries that it has missed (rule 40).
+    CatchUp,
+}
+
+impl FillKind {
+    /// The name used in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            FillKind::Copy => "copy",
+            FillKind::CatchUp => "catch_up",
+        }
+    }
+}
+
+/// A request to score one row under one binding.
+#[derive(Clone, Debug)]
+pub struct ScoreTask {
+    /// Names the request; it comes back with the scores.
+    pub ticket: Ticket,
+    /// The binding, which says what to compute.
+    pub binding: Arc<Compiled>,
+    /// The row's map. Its current schema is the one that the binding was compiled for.
+    pub map: Arc<MapView>,
+    /// The row's key.
+    pub key: Key,
+    /// The packed row.
+    pub row: Bytes,
+    /// Whether a write waits for it. Otherwise the row is stored already.
+    pub is_awaited: bool,
+    /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring
+    /// counts these.
+    pub is_live: bool,
+}
+
+/// A request for the reasons of one stored row.
+#[derive(Clone, Debug)]
+pub struct ReasonsTask {
+    /// Names the request; it comes back with the reasons.
+    pub ticket: Ticket,
+    /// The row's map.
+    pub map: MapId,
+    /// The binding's name.
+    pub binding: Arc<str>,
+    /// The revision that has served the row, which need not be the present one.
+    pub revision: u32,
+    /// The row.
+    pub record: Record,
+}

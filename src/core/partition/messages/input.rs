@@ -1,0 +1,107 @@
+//! Inputs of a [`Core`](crate::partition::Core).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use embergrid_base::row::schema_file::WhenFull;
+use embergrid_catalog::Configuration;
+use embergrid_types::{Epoch, Error, JoinId, NodeId, PartitionId, SessionId};
+
+use super::{
+    exchange::Exchange, frame::Frame, invocation::ProcessorOutput, job_batch::JobBatch,
+    source_batch::SourceBatch,
+};
+use crate::{
+    binding::Scores,
+    partition::{
+        limits::KeyLimit,
+        replica::{entry::Entry, persistence::Receipt},
+        request::{Origin, Request},
+        scores::requests::Ticket,
+        view::View,
+    },
+};
+
+/// An event that a core handles.
+#[derive(Debug)]
+pub enum Input {
+    /// A client asks for a change. Boxed, because a request is moved a dozen times on its way.
+    Request(Box<Request>),
+    /// The result of an [`Effect::Score`](crate::partition::Effect::Score).
+    Scored {
+        /// The ticket that came with the effect.
+        ticket: Ticket,
+        /// The scores, or the failure.
+        result: Result<Scores, Error>,
+    },
+    /// The result of an [`Effect::Explain`](crate::partition::Effect::Explain).
+    Explained {
+        /// The ticket that came with the effect.
+        ticket: Ticket,
+        /// The JSON to store, or a transient failure.
+        result: Result<String, Error>,
+    },
+    /// The result of an [`Effect::Invoke`](crate::partition::Effect::Invoke).
+    Invoked {
+        /// The ticket that came with the effect.
+        ticket: Ticket,
+        /// The output, or the failure.
+        result: Result<ProcessorOutput, Error>,
+    },
+    /// A job has computed something for rows that are stored.
+    Job(JobBatch),
+    /// A source has read records, and waits for the reply at this origin.
+    Source(Origin, SourceBatch),
+    /// The node has another version of the catalog. It takes effect here through an entry of the log.
+    View(Arc<View>),
+    /// Time has passed: see [`Core::next_deadline`](crate::partition::Core::next_deadline).
+    Tick,
+    /// The control leader grants the replica a lease, which it serves by while it is the only one in sync.
+    /// Zero ends the lease at once. Hand this in after the configuration that the leader knew when it granted
+    /// the lease: a replica that does not know yet that it was replaced must not serve by it.
+    Lease {
+        /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_types::Now::mono_us).
+        until_us: u64,
+    },
+    /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on
+    /// one of them, unless caches are evicted there.
+    Full(Arc<BTreeMap<NodeId, WhenFull>>),
+    /// The partitions that a node keeps which refuses writes at its memory limit, each with that node. A
+    /// primary refuses writes that have events for one of them.
+    FullPartitions(Arc<BTreeMap<PartitionId, NodeId>>),
+    /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
+    FullDisks(Arc<BTreeSet<NodeId>>),
+    /// The idempotency keys that this node has memory for.
+    Keys(KeyLimit),
+    /// A [`DiskWrite`](crate::partition::DiskWrite) is done.
+    Written(Receipt),
+    /// The result of an [`Effect::ReadLog`](crate::partition::Effect::ReadLog).
+    LogRead {
+        /// The learner.
+        learner: JoinId,
+        /// The entries.
+        entries: Vec<Arc<Entry>>,
+    },
+    /// A session is over: the answers that are kept for its retries may be dropped.
+    EndSession(SessionId),
+    /// The node keeps too many answers for retries. The primary drops those of idle sessions.
+    EvictAnswers,
+    /// A configuration of the partition. One that is not later than the present one is ignored.
+    Configuration(Arc<Configuration>),
+    /// A frame from another replica.
+    Frame(Frame),
+    /// A message from the primary of this partition or of another.
+    Exchange(PartitionId, Exchange),
+    /// One copy of a [`Proposal::Admit`](crate::partition::Proposal::Admit) or
+    /// [`Proposal::HandOver`](crate::partition::Proposal::HandOver) will never take effect. Hand this in at
+    /// most once for each [`Effect::Propose`](crate::partition::Effect::Propose), and only if the proposal
+    /// was sent once. If its outcome is unknown, hand in nothing.
+    Refused {
+        /// The epoch in which it was proposed.
+        epoch: Epoch,
+        /// The replica that it is about.
+        join: JoinId,
+    },
+}

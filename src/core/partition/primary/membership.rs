@@ -1,0 +1,135 @@
+//! Membership changes that a primary proposes to the control group: learners and eligible replicas (protocol
+//! rule 4) join the in-sync set (rule 2), unresponsive replicas leave it (rule 3).
+//!
+//! A proposal is a compare-and-set on the epoch. Its outcome is known when the epoch has moved on, or when
+//! every copy of it was refused. Until then both memberships count: commits and leases need the joining
+//! replica, and still need a replica whose removal is proposed.
+//!
+//! Only a replica that has granted a lease is proposed, because an admitted replica may be promoted. It then
+//! waits out its own grant, which ends later than any grant of this primary to its predecessor that may still
+//! run.
+
+use embergrid_base::mutant::Mutant;
+use embergrid_types::JoinId;
+
+use crate::partition::{
+    commit::log_writer::LogWriter,
+    messages::{effect::Effect, proposal::Proposal},
+    replication::{
+        env::ReplicaEnv,
+        peers::{Peer, PeerState},
+        phase::Phase,
+    },
+};
+
+/// Entries that a learner may lack when it begins to join: commits wait until it has them.
+const MAX_JOINING_LAG: u64 = 1_024;
+/// Backoff of a learner that could not join, in failure timeouts.
+const JOIN_BACKOFF: u64 = 4;
+
+/// Proposes membership changes.
+pub(crate) struct Membership<'a> {
+    pub(crate) log: LogWriter<'a>,
+}
+
+impl Membership<'_> {
+    /// Proposes the changes that are due.
+    pub(crate) fn propose_changes(&mut self, effects: &mut Vec<Effect>) {
+        for index in 0..self.log.peers.all.len() {
+            self.join(index, effects);
+            self.report(index, effects);
+        }
+    }
+
+    /// Takes a replica one step further on its way into the in-sync set.
+    fn join(&mut self, index: usize, effects: &mut Vec<Effect>) {
+        let env = self.log.env;
+        let now_us = env.now.mono_us;
+        let timing = &env.timing;
+        let committed = self.log.state.committed().seq;
+        let end = self.log.state.end().seq;
+        let is_busy = self.log.peers.is_one_joining() || matches!(self.log.phase, Phase::HandingOver(_));
+        let peer = &mut self.log.peers.all[index];
+        match &mut peer.state {
+            PeerState::Filled { rest_until_us } => {
+                let is_responsive = peer.is_confirmed && peer.lease_until_us > now_us;
+                let may = *rest_until_us <= now_us && !is_busy && is_responsive;
+                if may && end.0.saturating_sub(peer.acked.0) <= MAX_JOINING_LAG {
+                    peer.state = PeerState::Joining { since_us: now_us };
+                    self.join(index, effects);
+                }
+            }
+            PeerState::Joining { since_us } => {
+                let has_all = peer.acked >= committed || Mutant::AdmitsBehind.is_on();
+                if has_all && peer.lease_until_us > now_us {
+                    let again_us = now_us.saturating_add(timing.proposal_us);
+                    let join = peer.replica.join;
+                    peer.state = PeerState::Proposed { open: 1, again_us };
+                    env.propose(Proposal::Admit { join }, effects);
+                    self.log.lease().renew();
+                } else if since_us.saturating_add(timing.failure_us) <= now_us {
+                    // Nothing is proposed, so commits need not wait for it.
+                    self.back_off(index, effects);
+                }
+            }
+            PeerState::Proposed { open, again_us } => {
+                if *again_us <= now_us && Mutant::TakesSilenceForRefusal.is_on() {
+                    self.back_off(index, effects);
+                } else if *again_us <= now_us {
+                    *open += 1;
+                    *again_us = now_us.saturating_add(timing.proposal_us);
+                    env.propose(Proposal::Admit { join: peer.replica.join }, effects);
+                }
+            }
+            PeerState::InSync | PeerState::Filling(_) => {}
+        }
+    }
+
+    /// Lets a replica that could not join wait before the next attempt. Commits and leases no longer need it.
+    fn back_off(&mut self, index: usize, effects: &mut Vec<Effect>) {
+        let env = self.log.env;
+        let backoff_us = env.timing.failure_us.saturating_mul(JOIN_BACKOFF);
+        let rest_until_us = env.now.mono_us.saturating_add(backoff_us);
+        self.log.peers.all[index].state = PeerState::Filled { rest_until_us };
+        self.log.lease().renew();
+        self.log.advance(effects);
+    }
+
+    /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node
+    /// has no capacity for the rest of its copy.
+    fn report(&mut self, index: usize, effects: &mut Vec<Effect>) {
+        let env = self.log.env;
+        let peer = &mut self.log.peers.all[index];
+        let is_full =
+            env.full.contains_key(&peer.replica.node) || env.full_disks.contains(&peer.replica.node);
+        // A learner that is given up discards its copy, which an unverified primary may need.
+        if matches!(peer.state, PeerState::Filling(_)) && is_full && self.log.state.is_verified {
+            return give_up(peer, env, effects);
+        }
+        if peer.has_failed(env.now.mono_us, &env.timing) {
+            if Mutant::RemovesAtProposal.is_on() {
+                peer.state = PeerState::Filled { rest_until_us: u64::MAX };
+            }
+            env.propose(Proposal::Remove { join: peer.replica.join }, effects);
+        }
+    }
+
+    /// One copy of the proposal to admit a replica will never take effect.
+    pub(crate) fn handle_refusal(&mut self, join: JoinId, effects: &mut Vec<Effect>) {
+        let mut peers = self.log.peers.all.iter_mut();
+        let Some(index) = peers.position(|peer| peer.replica.join == join) else { return };
+        if let PeerState::Proposed { open, .. } = &mut self.log.peers.all[index].state {
+            *open -= 1;
+            if *open == 0 {
+                self.back_off(index, effects);
+            }
+        }
+    }
+}
+
+/// Proposes to remove a learner that cannot go on. Its successor has another join id and starts empty.
+pub(super) fn give_up(peer: &mut Peer, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
+    if peer.may_report(env.now.mono_us, &env.timing) {
+        env.propose(Proposal::Remove { join: peer.replica.join }, effects);
+    }
+}

@@ -1,0 +1,225 @@
+//! A request for a change of one row, and its outcome.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use embergrid_base::row::Patch;
+use embergrid_catalog::Invocation;
+use embergrid_definitions::expr::Update;
+use embergrid_types::{Fingerprint, Key, MapId, Precedence, RequestId, RowVersion, Timestamp, Turn};
+use serde::{Deserialize, Serialize};
+
+use crate::store::Record;
+
+/// A client's request for a change.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The recipient of the reply.
+    pub origin: Origin,
+    /// Identifies the request across retries; without it, a retry is another request.
+    pub id: Option<RequestId>,
+    /// The session's watermark: it has the answers to all requests below this number, and will not repeat
+    /// them.
+    pub acknowledged_below: u64,
+    /// A hash of the request, if it has an idempotency key: a retry must have the same (rule 85).
+    pub fingerprint: Fingerprint,
+    /// The map.
+    pub map: MapId,
+    /// The key, which belongs to this partition.
+    pub key: Key,
+    /// The change.
+    pub op: Op,
+    /// When the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
+    pub deadline_us: Option<u64>,
+    /// The order relative to other writes of its client.
+    pub precedence: Precedence,
+    /// The turns in its batch that the request has yet to take or to skip (rule 93).
+    pub turns: Vec<Turn>,
+}
+
+impl Request {
+    /// The request for one row of a source or a job. It has no id and no deadline.
+    pub(super) fn internal(origin: Origin, map: MapId, key: Key, op: Op) -> Box<Self> {
+        Box::new(Request {
+            origin,
+            id: None,
+            acknowledged_below: 0,
+            fingerprint: Fingerprint::default(),
+            map,
+            key,
+            op,
+            deadline_us: None,
+            precedence: Precedence::default(),
+            turns: Vec::new(),
+        })
+    }
+
+    /// Whether it has an idempotency key.
+    pub(super) fn is_keyed(&self) -> bool {
+        self.id.is_some_and(|id| id.session.is_keyed())
+    }
+}
+
+/// Identifies the recipient of a reply. It is opaque to the core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Origin {
+    /// A connection of the node.
+    pub connection: u32,
+    /// The connection's own number for the request.
+    pub tag: u64,
+}
+
+/// An operation on one key that the primary resolves.
+#[derive(Clone, Debug)]
+pub enum Op {
+    /// Writes a row.
+    Put {
+        /// A packed row, checked against the map's schema; or a plain map's bytes.
+        value: Bytes,
+        /// The condition under which it writes.
+        mode: PutMode,
+        /// Whether the reply includes the previous row.
+        want_old: bool,
+        /// The row's time to live; the map's if none.
+        ttl: Option<Ttl>,
+    },
+    /// Removes a row.
+    Remove {
+        /// The version that the row must have; any other is a conflict.
+        expected: Option<RowVersion>,
+        /// Whether the reply includes the previous row.
+        want_old: bool,
+    },
+    /// Removes a row if it is as the client has read it; otherwise it is not applied.
+    RemoveUnchanged {
+        /// The version that the row must have.
+        version: RowVersion,
+        /// The XXH3 hash that its value must have: scores change under the same version (rule 10).
+        value_hash: u64,
+    },
+    /// Computes the new row from the current one. The expiry stays. Refused if there is no row.
+    Update(Arc<Update>),
+    /// Sets some columns of the current row. The expiry stays. Not applied if there is no row.
+    Patch(Patch),
+    /// Runs an entry processor, which may create, change or remove the row. Not applied if it does none of
+    /// that.
+    Invoke(Arc<Invocation>),
+    /// Sets a row's time to live. Its version stays.
+    SetTtl {
+        /// Counted from now; for ever if none.
+        ttl: Option<Ttl>,
+    },
+    /// Reads the features of the entity that is the key's affinity.
+    Features {
+        /// The event time that the windows end at; now if none.
+        at: Option<Timestamp>,
+        /// The name of the entity in the context windows; none for the rolling features.
+        entity: Option<String>,
+    },
+}
+
+impl Op {
+    /// Whether it changes nothing, whatever its result.
+    pub fn is_read(&self) -> bool {
+        matches!(self, Op::Features { .. } | Op::Put { mode: PutMode::DryRun, .. })
+    }
+}
+
+/// Names an operation that cannot be completed at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct OpId(pub(crate) u64);
+
+/// The condition under which a put writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PutMode {
+    /// Unconditional.
+    #[default]
+    Always,
+    /// There is no row; otherwise the put is not applied.
+    IfAbsent,
+    /// There is a row; otherwise the put is not applied.
+    IfPresent,
+    /// The row has this version; otherwise a conflict.
+    IfVersion(RowVersion),
+    /// Unconditional, and no score of the replaced row is kept.
+    Rescore,
+    /// Never: the reply has the row with the features and scores that it would get.
+    DryRun,
+    /// Unconditional. A row that it creates in a map with context is history: it gets its context and its
+    /// scores from a replay.
+    History,
+}
+
+/// A time to live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ttl {
+    /// Milliseconds.
+    pub ms: u64,
+}
+
+/// The result of a request that was not refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// False if the condition was not met, and nothing changed.
+    pub applied: bool,
+    /// The version of the row after the operation; none if there is no row.
+    pub version: Option<RowVersion>,
+    /// The row before the operation, if it was requested and there was one.
+    pub old: Option<Record>,
+    /// The row as committed, with its scores and their lineage. Present if it holds values that the client
+    /// did not send: in a map with bindings, and after an update.
+    pub record: Option<Record>,
+    /// The row came too late to get rolling features: in this write, or in the first one of a row that it
+    /// overwrote.
+    pub too_late: bool,
+    /// The write was a put of an event that was stored already.
+    pub overwrote: bool,
+    /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule
+    /// 93).
+    pub unordered: bool,
+    /// The columns that the write has corrected after a window counted them, if any. A thin pointer, as
+    /// `value` is.
+    pub uncounted: Option<Arc<Vec<String>>>,
+    /// The columns whose written values were [ignored](Self::ignored()), if any.
+    pub ignored: Option<Arc<Vec<String>>>,
+    /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to
+    /// keep, or was purged.
+    pub old_omitted: bool,
+    /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry
+    /// has an outcome.
+    pub value: Option<Arc<String>>,
+}
+
+impl Outcome {
+    /// The columns that a correction has changed after a window counted them.
+    pub fn uncounted(&self) -> &[String] {
+        self.uncounted.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
+    pub fn ignored(&self) -> &[String] {
+        self.ignored.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// The value that a processor has returned, as JSON.
+    pub fn value_json(&self) -> &str {
+        self.value.as_deref().map_or("null", String::as_str)
+    }
+
+    /// Whether a purge has reduced the written row to its scores and decisions (rule 96).
+    pub fn has_only_scores(&self) -> bool {
+        self.version.is_some() && self.record.as_ref().is_some_and(|row| row.row_version() == RowVersion(0))
+    }
+
+    /// The bytes of its rows and its value.
+    pub(super) fn size(&self) -> usize {
+        [&self.old, &self.record].into_iter().flatten().map(Record::size).sum::<usize>() + self.value_size()
+    }
+
+    /// The bytes of its value and of its names of columns.
+    pub(super) fn value_size(&self) -> usize {
+        let names: usize =
+            self.uncounted().iter().chain(self.ignored()).map(|name| size_of::<String>() + name.len()).sum();
+        names + self.value.as_ref().map_or(0, |value| value.len())
+    }
+}

@@ -1,0 +1,16 @@
+//! The end of an operation, for each [`Issuer`](super::policy::Issuer): a `client`, a `source` or an `update`
+//! job.
+//!
+//! Each appends the operation's changes together with its own record of progress. The running batches of
+//! sources and jobs are kept here too, because the stages read them. `sweep` and `record_counts` are parts of
+//! a source's batch. New operations are admitted by the [`producers`](crate::partition::producers).
+
+mod client;
+mod record_counts;
+pub(crate) mod source;
+pub(crate) mod sweep;
+pub(crate) mod update;
+
+/// The longest wait of a batch's reply for the delivery of context events, in microseconds. It slows a source
+/// or a job to the pace of their targets.
+pub(crate) const DELIVERY_WAIT_US: u64 = 1_000_000;
