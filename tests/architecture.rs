@@ -1,4 +1,5 @@
-//! The rules of the architecture, read from the table in `src/README.md` and checked against every source file.
+//! The rules of the architecture, read from the table in `src/README.md` and checked against every source
+//! file.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -6,12 +7,16 @@
 mod links;
 #[path = "architecture/pages.rs"]
 mod pages;
+#[path = "architecture/partition.rs"]
+mod partition;
 #[path = "architecture/vocabulary.rs"]
 mod vocabulary;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    path::{Path, PathBuf},
+};
 
 /// A file past this length must become a directory.
 const LONGEST_FILE: usize = 1_000;
