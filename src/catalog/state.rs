@@ -12,11 +12,23 @@ use embergrid_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelVersion,
-    Provider, Purge, Response, Restart, Restoring, User, UserId,
-    name::{missing, unknown},
-    resource::{ResourceVersions, Stored},
+use crate::{
+    access::{
+        authority::Authority,
+        disclosure::{missing, unknown},
+        key::ClusterKey,
+        provider::Provider,
+        user::{User, UserId},
+    },
+    backup::Restoring,
+    binding::Binding,
+    change,
+    cluster::{configuration::Configuration, format::Format, invariants, member::Member, restart::Restart},
+    command::{Command, Response},
+    job::Job,
+    map::{Map, purge::Purge},
+    model::{Model, ModelVersion},
+    resource::{Stored, resource_versions::ResourceVersions},
 };
 
 /// The cluster's metadata. It is cheap to clone, because its parts are shared.
@@ -95,9 +107,9 @@ impl Catalog {
     /// Applies a command completely, or returns an error and changes nothing. Deterministic.
     pub fn apply(&mut self, command: &Command) -> Result<Response> {
         let before = embergrid_base::mutant::checks_whole_state().then(|| self.clone());
-        let response = super::change::apply(self, command);
+        let response = change::apply(self, command);
         if let Some(before) = before {
-            super::invariants::check_step(&before, self);
+            invariants::check_step(&before, self);
         }
         response
     }

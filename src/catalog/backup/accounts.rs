@@ -7,8 +7,8 @@ use embergrid_types::{Digest, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Catalog,
     change::{providers, users},
+    state::Catalog,
 };
 
 /// The local users, with the digests of their tokens, and the providers. A provider's users are recorded

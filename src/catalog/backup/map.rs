@@ -11,7 +11,7 @@ use embergrid_types::{BindingId, Error, MapId, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use super::Metadata;
-use crate::{Binding, Map, Model, name::missing, resource::Stored};
+use crate::{access::disclosure::missing, binding::Binding, map::Map, model::Model, resource::Stored};
 
 /// The choice of one map of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,18 +1,22 @@
 //! The part of the catalog that a backup has, and the steps that restore it.
+//!
+//! [`accounts`] has the users and providers of a backup, and [`map`] the part that is needed to restore a
+//! single map. [`schedule`] defines when the cluster takes backups by itself.
 
-mod accounts;
-mod map;
+pub(crate) mod accounts;
+pub(crate) mod map;
+pub(crate) mod schedule;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_types::{Error, MapId, Seq};
 use serde::{Deserialize, Serialize};
 
-pub use self::{
+use self::{
     accounts::Accounts,
-    map::{MapMetadata, MapTarget, RestoredMap},
+    map::{MapMetadata, RestoredMap},
 };
-use super::{Catalog, RevisionBatch, resource::Stored};
+use crate::{binding::revision_log::RevisionBatch, map::Map, resource::Stored, state::Catalog};
 
 /// The most finished files in one step of a restore: less than 500 KB of JSON.
 const FILES_PER_STEP: usize = 5_000;
@@ -61,7 +65,7 @@ impl Metadata {
     }
 
     /// The maps, by id.
-    pub fn maps(&self) -> &BTreeMap<MapId, Arc<super::Map>> {
+    pub fn maps(&self) -> &BTreeMap<MapId, Arc<Map>> {
         &self.stored.maps
     }
 
@@ -120,7 +124,7 @@ pub enum RestoreStep {
         backup: u64,
         /// The source's name.
         source: String,
-        /// Entries of [`Source::finished`](super::Source::finished).
+        /// Entries of [`Source::finished`](crate::connector::Source::finished).
         files: Vec<(u64, Arc<str>)>,
     },
     /// The revision logs take some of their revisions. It is idempotent.

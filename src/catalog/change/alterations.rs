@@ -10,7 +10,7 @@ use embergrid_base::row::{
 };
 
 use super::listing;
-use crate::Map;
+use crate::map::Map;
 
 /// One sentence for each difference between two definitions of a map.
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use embergrid_types::Error;
 
 use super::Change;
-use crate::{Authority, Catalog, Response};
+use crate::{access::authority::Authority, command::Response, state::Catalog};
 
 pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) -> Change {
     match (catalog.authorities.len(), is_first) {

@@ -12,7 +12,13 @@ use super::{
     models::{check_deployed, forget_references},
     take,
 };
-use crate::{Binding, Candidate, Catalog, MAX_BINDINGS_OF_A_MAP, Map, ModelVersion};
+use crate::{
+    binding::{Binding, rollout::Candidate},
+    limits::MAX_BINDINGS_OF_A_MAP,
+    map::Map,
+    model::ModelVersion,
+    state::Catalog,
+};
 
 /// Adds or replaces a binding. [`claim_columns`] completes it.
 pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {

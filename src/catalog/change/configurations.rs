@@ -7,7 +7,13 @@ use embergrid_types::{Epoch, Error, JoinId, NodeId, Result, SupervisorTerm};
 
 use super::{Change, bump_placement, divergence, recovery, reset::fresh_replica};
 use crate::{
-    Catalog, Configuration, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Member, Replica, Response, Step,
+    cluster::{
+        configuration::{Configuration, ConfigurationChange, Replica, Step},
+        member::Member,
+    },
+    command::Response,
+    limits::MAX_CONFIGURATION_CHANGES,
+    state::Catalog,
 };
 
 pub(super) fn configure(catalog: &mut Catalog, changes: &[ConfigurationChange]) -> Change {

@@ -7,8 +7,14 @@ use embergrid_types::{ConnectorId, ConnectorsVersion, Error, NodeId, Result, Spl
 
 use super::{Change, job_start};
 use crate::{
-    Catalog, Connector, ConnectorCommand, MAX_FINISHED_FILES, MAX_SPLITS, NewJob, Response, RunState, Seek,
-    Sink, SinkStart, Source, SplitChange, TaskId, UserId, connector::NEEDS_RESET,
+    access::user::UserId,
+    command::Response,
+    connector::{
+        Connector, MAX_FINISHED_FILES, MAX_SPLITS, NEEDS_RESET, RunState, Seek, Sink, SinkStart, Source,
+        command::{ConnectorCommand, SplitChange, TaskId},
+    },
+    job::NewJob,
+    state::Catalog,
 };
 
 /// A copy of a connector, which is stored once a command has passed all checks.

@@ -11,7 +11,15 @@ use super::{
     configurations::{check_up, no_such_role},
     reset::fresh_replica,
 };
-use crate::{Catalog, Configuration, Divergence, FormerHolder, Response, connector::GIVEN_UP};
+use crate::{
+    cluster::{
+        configuration::Configuration,
+        recovery::{Divergence, FormerHolder},
+    },
+    command::Response,
+    connector::GIVEN_UP,
+    state::Catalog,
+};
 
 /// Promotes the copy on a node that has more than the primary. Safe because only the primary proposes this,
 /// before it serves.

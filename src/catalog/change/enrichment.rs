@@ -12,7 +12,7 @@ use embergrid_base::row::{
 use embergrid_types::{Error, Result, SchemaId};
 
 use super::{features, maps::KEEP_HINT};
-use crate::{Catalog, Map};
+use crate::{map::Map, state::Catalog};
 
 const NEW_NAME_HINT: &str = "stored rows may hold its values: give the new definition a new name";
 

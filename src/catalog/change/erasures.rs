@@ -8,7 +8,10 @@ use embergrid_definitions::erasure::Subjects;
 use embergrid_types::{JobId, MapId, Result, Timestamp};
 
 use super::jobs::job_mut;
-use crate::{Catalog, Erasure, JobStage, JobTally, JobTask};
+use crate::{
+    job::{Erasure, JobStage, JobTally, JobTask},
+    state::Catalog,
+};
 
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];

@@ -9,7 +9,14 @@ use embergrid_base::{mutant::Mutant, topology::share};
 use embergrid_types::{NodeId, PartitionId};
 
 use super::recovery;
-use crate::{Catalog, Configuration, Inventory, Member, Replica};
+use crate::{
+    cluster::{
+        configuration::{Configuration, Replica},
+        durability::Inventory,
+        member::Member,
+    },
+    state::Catalog,
+};
 
 /// The reason why a node leaves its partitions.
 #[derive(Clone, Copy)]

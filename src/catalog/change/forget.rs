@@ -5,7 +5,11 @@ use std::sync::Arc;
 use embergrid_types::{Error, NodeId, Result};
 
 use super::{Change, bump_placement};
-use crate::{Catalog, Configuration, FormerHolder, Response};
+use crate::{
+    cluster::{configuration::Configuration, recovery::FormerHolder},
+    command::Response,
+    state::Catalog,
+};
 
 pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     check(catalog, node)?;

@@ -12,8 +12,13 @@ use super::{
     take,
 };
 use crate::{
-    Catalog, Findings, Job, JobStage, JobTally, JobTask, MAX_BACKTEST_BYTES, MAX_BACKTESTS_OF_A_USER,
-    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, MAX_VERIFICATIONS_OF_A_MAP, Map, NewJob, RowUpdate,
+    job::{Job, JobStage, JobTally, JobTask, NewJob, RowUpdate, verification::Findings},
+    limits::{
+        MAX_BACKTEST_BYTES, MAX_BACKTESTS_OF_A_USER, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS,
+        MAX_VERIFICATIONS_OF_A_MAP,
+    },
+    map::Map,
+    state::Catalog,
 };
 
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {

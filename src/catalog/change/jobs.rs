@@ -8,7 +8,12 @@ use embergrid_definitions::rolling::Horizons;
 use embergrid_types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
 
 use super::Change;
-use crate::{Catalog, Job, JobChange, JobPart, JobStage, JobTally, JobTask, Response, RowUpdate, UserId};
+use crate::{
+    access::user::UserId,
+    command::Response,
+    job::{Job, JobChange, JobPart, JobStage, JobTally, JobTask, RowUpdate},
+    state::Catalog,
+};
 
 /// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost
 /// its positions with the rows, so none is updated twice (protocol rule 83). A rebuild may have read rows

@@ -12,7 +12,7 @@ use embergrid_base::row::{
 use embergrid_types::{Error, KeyKind, Result, SchemaId};
 
 use super::maps;
-use crate::{Catalog, Map};
+use crate::{map::Map, state::Catalog};
 
 /// Refuses a definition of the parent that takes anything away from its latest map.
 pub(super) fn check_kept(parent: &Map, file: &MapFile) -> Result<()> {

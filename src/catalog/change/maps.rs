@@ -10,7 +10,12 @@ use embergrid_definitions::{
 use embergrid_types::{Error, KeyKind, MapId, Result, SchemaId};
 
 use super::{check_limit, enrichment, features, jobs, latest, take};
-use crate::{Catalog, Job, JobTask, MAX_MAPS, Map, MapKind};
+use crate::{
+    job::{Job, JobTask},
+    limits::MAX_MAPS,
+    map::{Map, MapKind},
+    state::Catalog,
+};
 
 /// The hint for a setting that cannot change.
 pub(super) const KEEP_HINT: &str =

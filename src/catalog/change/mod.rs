@@ -34,9 +34,13 @@ pub(super) mod users;
 use embergrid_api::resource::{Outcome, Spec, model::ModelSpec};
 use embergrid_types::{CatalogVersion, Error, PlacementVersion, Result};
 
-use super::{
-    Catalog, Command, Response, kind_named, kinds, model::VersionOrigin, name::referenced,
-    rollout::revision_log,
+use crate::{
+    access::disclosure::referenced,
+    binding::revision_log,
+    command::{Command, Response},
+    model::VersionOrigin,
+    resource::{kind_named, kinds},
+    state::Catalog,
 };
 
 /// The response, and whether the catalog's version increases.

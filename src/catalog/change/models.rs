@@ -10,9 +10,15 @@ use embergrid_types::{Class, Error, MapId, Result, check_name};
 
 use super::{Change, bindings::in_rollout, check_limit, listing};
 use crate::{
-    Action, Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, ShareCounts, User, VersionReference, model::VersionOrigin, name::referenced,
-    rollout::revision_log,
+    access::{
+        disclosure::referenced,
+        user::{Action, User},
+    },
+    binding::{Binding, revision_log, shares::ShareCounts},
+    command::Response,
+    limits::{MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS},
+    model::{Model, ModelVersion, VersionOrigin, blob::VersionReference, output::OutputSignature},
+    state::Catalog,
 };
 
 /// The most features of a model's inputs, or elements of its outputs.

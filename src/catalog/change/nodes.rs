@@ -13,8 +13,16 @@ use super::{
     restarts, users,
 };
 use crate::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Inventory, MAX_NODES, Member, MemberState,
-    Node, Response,
+    cluster::{
+        configuration::Configuration,
+        durability::Inventory,
+        format::Format,
+        founding::{FIRST_ADMINISTRATOR, Founding},
+        member::{Member, MemberState, Node},
+    },
+    command::Response,
+    limits::MAX_NODES,
+    state::Catalog,
 };
 
 pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {

@@ -7,8 +7,11 @@ use embergrid_types::{Error, Result, check_name};
 
 use super::{Change, check_limit, jobs};
 use crate::{
-    Blob, Catalog, MAX_ALIASES, MAX_PROCESSOR_BYTES, MAX_PROCESSOR_VERSIONS, ProcessorVersion, Response,
-    processor::Processor,
+    command::Response,
+    limits::{MAX_ALIASES, MAX_PROCESSOR_BYTES, MAX_PROCESSOR_VERSIONS},
+    map::processor::{Processor, ProcessorVersion},
+    model::blob::Blob,
+    state::Catalog,
 };
 
 /// Adds a version, unless the highest one has this module. So a repeated deploy changes nothing.

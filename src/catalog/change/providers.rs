@@ -7,8 +7,14 @@ use embergrid_types::{Class, Error, Result};
 
 use super::{Change, check_limit, take, users};
 use crate::{
-    Catalog, MAX_PROVIDER_USERS, MAX_PROVIDERS, Provider, Response, User, UserClaims, UserId, name::unknown,
-    provider::ProviderUser,
+    access::{
+        disclosure::unknown,
+        provider::{Provider, ProviderUser, UserClaims},
+        user::{User, UserId},
+    },
+    command::Response,
+    limits::{MAX_PROVIDER_USERS, MAX_PROVIDERS},
+    state::Catalog,
 };
 
 /// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other

@@ -7,7 +7,14 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, NodeId, Result, Seq};
 
 use super::reset::{fresh_replica, renewed};
-use crate::{Catalog, Configuration, FormerHolder, FoundReplica, GenerationStart, Integrity, Offer};
+use crate::{
+    cluster::{
+        configuration::Configuration,
+        durability::{FoundReplica, Integrity},
+        recovery::{FormerHolder, GenerationStart, Offer},
+    },
+    state::Catalog,
+};
 
 /// The seqs that a recovery skips: more than a partition can have used beyond any copy of it, which is a year
 /// at 35,000 entries a second. So no ceiling has to be synced in advance.
@@ -115,7 +122,7 @@ mod tests {
     use embergrid_types::{Epoch, Generation, JoinId};
 
     use super::*;
-    use crate::Replica;
+    use crate::cluster::configuration::Replica;
 
     #[test]
     fn no_recovery_begins_while_an_eligible_replica_remains() {

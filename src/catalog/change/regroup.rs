@@ -8,7 +8,10 @@ use std::sync::Arc;
 use embergrid_types::{Error, NodeId, Result};
 
 use super::bump_placement;
-use crate::{Catalog, Configuration, Inventory, Member};
+use crate::{
+    cluster::{configuration::Configuration, durability::Inventory, member::Member},
+    state::Catalog,
+};
 
 /// The amount by which the catalog's version, the generations of partitions, and the ids of definitions and
 /// jobs, skip ahead.

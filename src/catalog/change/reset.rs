@@ -5,7 +5,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use embergrid_types::{Epoch, Error, Generation, JoinId, NodeId};
 
 use super::{Change, bump_placement, recovery::next_start};
-use crate::{Catalog, Configuration, Offer, Replica, Response, connector::GIVEN_UP};
+use crate::{
+    cluster::{
+        configuration::{Configuration, Replica},
+        recovery::Offer,
+    },
+    command::Response,
+    connector::GIVEN_UP,
+    state::Catalog,
+};
 
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let up = catalog.up();

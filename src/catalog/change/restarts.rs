@@ -7,7 +7,11 @@ use super::{
     Change, bump_placement,
     nodes::{drain, member_at},
 };
-use crate::{Catalog, Member, Response, Restart};
+use crate::{
+    cluster::{member::Member, restart::Restart},
+    command::Response,
+    state::Catalog,
+};
 
 /// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is
 /// stopping too.

@@ -11,8 +11,12 @@ use super::{
     restore_map,
 };
 use crate::{
-    Accounts, Catalog, Command, GenerationStart, Metadata, Response, RestoreStep, Restoring, Source,
-    connector::Connectors, resource::Stored,
+    backup::{Metadata, RestoreStep, Restoring, accounts::Accounts},
+    cluster::recovery::GenerationStart,
+    command::{Command, Response},
+    connector::{Connectors, Source},
+    resource::Stored,
+    state::Catalog,
 };
 
 pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {

@@ -7,8 +7,16 @@ use embergrid_types::{BindingId, Error, MapId, Result};
 
 use super::{bindings, check_limit, maps, take};
 use crate::{
-    Binding, Catalog, MAX_MAPS, MAX_MODELS, Map, MapMetadata, Model, RestoredMap, Restoring, kinds,
-    rollout::revision_log,
+    backup::{
+        Restoring,
+        map::{MapMetadata, RestoredMap},
+    },
+    binding::{Binding, revision_log},
+    limits::{MAX_MAPS, MAX_MODELS},
+    map::Map,
+    model::Model,
+    resource::kinds,
+    state::Catalog,
 };
 
 /// Adds the map with its bindings and the model versions that the cluster lacks, and opens the restore.

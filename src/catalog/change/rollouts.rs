@@ -12,11 +12,13 @@ use embergrid_types::{Error, Result, Timestamp};
 
 use super::{Change, bindings, listing};
 use crate::{
-    Binding, Candidate, Catalog, Response, RolloutChange, RolloutCommand,
-    rollout::{
-        revision_log,
+    binding::{
+        Binding, revision_log,
         revision_log::{Actor, Event},
+        rollout::{Candidate, RolloutChange, RolloutCommand},
     },
+    command::Response,
+    state::Catalog,
 };
 
 pub(super) fn apply(catalog: &mut Catalog, command: &RolloutCommand) -> Change {

@@ -4,7 +4,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, SessionId};
 
 use super::Change;
-use crate::{Catalog, MAX_SESSION_BLOCK, Response};
+use crate::{command::Response, limits::MAX_SESSION_BLOCK, state::Catalog};
 
 pub(super) fn grant(catalog: &mut Catalog, count: u32) -> Change {
     if !(1..=MAX_SESSION_BLOCK).contains(&count) {

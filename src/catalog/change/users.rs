@@ -7,8 +7,16 @@ use embergrid_types::{Class, Digest, Error, Result, Timestamp};
 
 use super::{Change, check_limit, jobs, take};
 use crate::{
-    Catalog, ChangeSet, Command, ConnectorCommand, Job, JobChange, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS,
-    MAX_USERS, NewJob, PreviousToken, Response, User, UserId, name::missing,
+    access::{
+        disclosure::missing,
+        user::{PreviousToken, User, UserId},
+    },
+    command::{Command, Response},
+    connector::command::ConnectorCommand,
+    job::{Job, JobChange, NewJob},
+    limits::{MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS},
+    resource::change_set::ChangeSet,
+    state::Catalog,
 };
 
 /// Changes the grants of a user, or adds one with this token. [`check_administrator`] completes it.

@@ -7,7 +7,7 @@ use embergrid_types::{ConnectorId, Error, NodeId, Offset, SplitId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Connector, Split};
-use crate::UserId;
+use crate::access::user::UserId;
 
 /// A change of one connector's state, by a user or by its task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

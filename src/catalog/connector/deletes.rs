@@ -2,7 +2,7 @@
 
 use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 
-use crate::Map;
+use crate::map::Map;
 
 /// The effect of a source's deletes and tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

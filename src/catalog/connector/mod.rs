@@ -1,9 +1,9 @@
 //! Connections, sources and sinks as the catalog stores them.
 
-mod command;
-mod deletes;
-mod pattern;
-mod placement;
+pub(crate) mod command;
+pub(crate) mod deletes;
+pub(crate) mod pattern;
+pub(crate) mod placement;
 mod reread;
 mod snapshots;
 
@@ -21,13 +21,10 @@ use embergrid_types::{ConnectorId, Error, Generation, MapId, Offset, Result, Spl
 use serde::{Deserialize, Serialize};
 
 use self::reread::RereadRules;
-pub use self::{
-    command::{ConnectorCommand, SplitChange, TaskId},
-    deletes::DeleteEffect,
-    pattern::Pattern,
-    placement::ConnectorSupport,
+use crate::{
+    access::{disclosure::unknown, key::SealKey},
+    state::Catalog,
 };
-use super::{Catalog, name::unknown};
 
 /// The most open splits of a source.
 pub const MAX_SPLITS: usize = 1024;
@@ -123,7 +120,7 @@ pub struct Connector {
     /// The map of its dead letters, with the columns of `ingest::DeadLetter`.
     pub dead_letters: MapId,
     /// The key that tells its own letters from other rows of that map.
-    pub seal_key: crate::SealKey,
+    pub seal_key: SealKey,
     /// Rises when its spec, its connection or its state changes, and with a reset. The work of earlier
     /// resource versions is refused.
     pub resource_version: u64,
@@ -150,8 +147,8 @@ pub struct Source {
     pub connector: Connector,
     /// Its definition.
     pub spec: SourceSpec,
-    /// The position that its home task has to find before anything is read. The next [`SplitChange`] clears
-    /// it.
+    /// The position that its home task has to find before anything is read. The next
+    /// [`SplitChange`](command::SplitChange) clears it.
     pub seek: Option<Seek>,
     /// Whether it was last reset with `--force`. Its snapshot of a whole table then also inserts the events
     /// that may have expired or been erased (protocol rule 98).

@@ -11,8 +11,8 @@ use embergrid_api::resource::{
 use embergrid_types::{NodeId, SplitId};
 use serde::{Deserialize, Serialize};
 
-use super::{Connector, Seek, Sink, SinkStart, Source};
-use crate::{Catalog, Map, Member, RunState};
+use super::{Connector, RunState, Seek, Sink, SinkStart, Source};
+use crate::{cluster::member::Member, map::Map, state::Catalog};
 
 /// The connectors that a node can run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use embergrid_api::resource::{
 use embergrid_base::row::duration;
 use embergrid_types::{Error, Result};
 
-use crate::Map;
+use crate::map::Map;
 
 /// The re-read rules of a source, which depend on the map that it writes and the connection that it reads.
 pub(crate) struct RereadRules<'a> {

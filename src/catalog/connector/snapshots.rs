@@ -10,7 +10,12 @@ use embergrid_api::resource::source::WriteMode;
 use embergrid_types::{MapId, Timestamp};
 
 use super::Source;
-use crate::{Catalog, Job, JobTask, Map, NewJob, change::listing};
+use crate::{
+    change::listing,
+    job::{Job, JobTask, NewJob},
+    map::Map,
+    state::Catalog,
+};
 
 impl Map {
     /// The number of columns that clients and sources write. It never falls.

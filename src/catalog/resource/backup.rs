@@ -13,8 +13,18 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Error, Result, Timestamp};
 
-use super::{ChangeSet, Definition, KindInfo, Need, connection::check_members, kind::Kind};
-use crate::{Action, BackupSchedule, Catalog, MAX_BACKUP_SCHEDULES, change::check_limit, name::unknown};
+use super::{
+    change_set::{ChangeSet, Definition},
+    connection::check_members,
+    kind::{Kind, KindInfo, Need},
+};
+use crate::{
+    access::{disclosure::unknown, user::Action},
+    backup::schedule::BackupSchedule,
+    change::check_limit,
+    limits::MAX_BACKUP_SCHEDULES,
+    state::Catalog,
+};
 
 impl Kind for BackupSpec {
     const INFO: KindInfo = KindInfo {

@@ -3,7 +3,11 @@
 use embergrid_types::Timestamp;
 
 use super::connector_tests::{apply, founded, parse};
-use crate::{Catalog, Command, CompleteBackup, MapTarget, RestoreStep};
+use crate::{
+    backup::{RestoreStep, map::MapTarget, schedule::CompleteBackup},
+    command::Command,
+    state::Catalog,
+};
 
 const SCHEDULE: &str = "
 [connection.vault]

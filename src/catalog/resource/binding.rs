@@ -13,10 +13,16 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Result, Timestamp};
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use super::{
+    change_set::{ChangeSet, Definition},
+    kind::{Kind, KindInfo, Need},
+};
 use crate::{
-    Action, Binding, Candidate, Catalog, Command, RULE_ORDER,
+    access::user::Action,
+    binding::{Binding, RULE_ORDER, rollout::Candidate},
     change::{bindings, listing},
+    command::Command,
+    state::Catalog,
 };
 
 impl Kind for BindingSpec {

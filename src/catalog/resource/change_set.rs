@@ -12,8 +12,16 @@ use embergrid_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Need, ResourceKind, kind::Kind, kind_named, kinds, neighbours};
-use crate::{Catalog, Command, User, UserId, change::models};
+use super::{
+    kind::{Kind, Need, ResourceKind},
+    kind_named, kinds, neighbours,
+};
+use crate::{
+    access::user::{User, UserId},
+    change::models,
+    command::Command,
+    state::Catalog,
+};
 
 /// The most resources in one apply, and the most documents.
 pub const MAX_APPLIED_RESOURCES: usize = 1024;
@@ -219,7 +227,8 @@ impl Command {
         Command::Apply(ChangeSet::new(vec![Definition::new::<K>(name, checked)]))
     }
 
-    /// Whether it applies or deletes a resource of a kind that [concerns data](super::KindInfo::holds_data).
+    /// Whether it applies or deletes a resource of a kind that
+    /// [concerns data](super::kind::KindInfo::holds_data).
     pub fn changes_data_resources(&self) -> bool {
         let holds_data = |kind: &str| kind_named(kind).is_ok_and(|kind| kind.info().holds_data);
         match self {

@@ -11,7 +11,10 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Error, Result};
 
-use crate::{Catalog, Pattern, Sink};
+use crate::{
+    connector::{Sink, pattern::Pattern},
+    state::Catalog,
+};
 
 /// Refuses a source that closes a feedback loop.
 pub(super) fn check_source(catalog: &Catalog, source: &SourceSpec) -> Result<()> {

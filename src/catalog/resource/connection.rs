@@ -8,10 +8,17 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Error, Result, Timestamp, shown_name};
 
-use super::{ChangeSet, Definition, KindInfo, Need, backup, connector, kind::Kind};
+use super::{
+    backup,
+    change_set::{ChangeSet, Definition},
+    connector,
+    kind::{Kind, KindInfo, Need},
+};
 use crate::{
-    Action, Catalog, MAX_CONNECTIONS,
+    access::user::Action,
     change::{check_limit, listing},
+    limits::MAX_CONNECTIONS,
+    state::Catalog,
 };
 
 impl Kind for ConnectionSpec {

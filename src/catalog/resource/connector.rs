@@ -13,11 +13,14 @@ use embergrid_api::resource::{
 use embergrid_types::{ConnectorId, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use super::{Need, connection::check_members, dead_letters, sink, source};
+use super::{connection::check_members, dead_letters, kind::Need, sink, source};
 use crate::{
-    Action, Catalog, Connector, MAX_CONNECTORS, Map, RunState,
+    access::{key::SealKey, user::Action},
     change::check_limit,
-    connector::{Connectors, NEEDS_RESET},
+    connector::{Connector, Connectors, NEEDS_RESET, RunState},
+    limits::MAX_CONNECTORS,
+    map::Map,
+    state::Catalog,
 };
 
 /// The validated spec of a source or a sink.
@@ -65,7 +68,7 @@ pub(super) fn create(catalog: &mut Catalog, name: &str, connection: &str, map: &
         name: name.to_owned(),
         map,
         dead_letters,
-        seal_key: crate::SealKey::derive(catalog, id.0),
+        seal_key: SealKey::derive(catalog, id.0),
         resource_version: 1,
         state: RunState::Running,
     })

@@ -5,11 +5,24 @@ use embergrid_types::{
     Class, Digest, Epoch, Error, Generation, NodeId, Offset, PartitionId, Position, Result, Seq, Timestamp,
 };
 
-use super::{ChangeSet, kind_named, kinds, resource_events};
+use super::{change_set::ChangeSet, events::resource_events, kind::Need, kind_named, kinds};
 use crate::{
-    Catalog, Checkpoint, Command, ConnectorCommand, ConnectorSupport, Durability, Founding, Integrity,
-    Inventory, MAX_FINISHED_FILES, MAX_SPLITS, Need, Node, Offer, Response, RestoreStep, RunState, Seek,
-    SinkStart, Split, SplitChange, Step, TaskId, User,
+    access::user::User,
+    backup::RestoreStep,
+    cluster::{
+        configuration::Step,
+        durability::{Durability, Integrity, Inventory},
+        founding::Founding,
+        member::Node,
+        recovery::Offer,
+    },
+    command::{Command, Response},
+    connector::{
+        Checkpoint, MAX_FINISHED_FILES, MAX_SPLITS, RunState, Seek, SinkStart, Split,
+        command::{ConnectorCommand, SplitChange, TaskId},
+        placement::ConnectorSupport,
+    },
+    state::Catalog,
 };
 
 const MAP: &str = "

@@ -8,7 +8,7 @@ use embergrid_base::row;
 use embergrid_types::{Error, KeyKind, MAX_NAME_CHARS, MapId, Result};
 
 use super::{kind::Kind, kinds};
-use crate::{Catalog, Connector, Map, change::maps};
+use crate::{change::maps, connector::Connector, map::Map, state::Catalog};
 
 const SUFFIX: &str = "-dead";
 

@@ -2,8 +2,11 @@
 
 use embergrid_api::resource::Outcome;
 
-use super::{ResourceKind, kinds};
-use crate::{Catalog, Connector, RunState};
+use super::{kind::ResourceKind, kinds};
+use crate::{
+    connector::{Connector, RunState},
+    state::Catalog,
+};
 
 /// One line for each resource that was created, changed or deleted, and for each connector in a new state.
 /// None if `before` is not founded, as at a node that joins.

@@ -12,7 +12,7 @@ use super::{
     kind_named, kinds,
     scope_tests::{founded, may_apply, user},
 };
-use crate::{Catalog, Command, sample_version};
+use crate::{change::tests::metadata::version as sample_version, command::Command, state::Catalog};
 
 /// The fields that hold no expression and refer to nothing that has grants of its own, by the path of their
 /// table.

@@ -7,8 +7,11 @@ use embergrid_types::{Result, Timestamp};
 use schemars::{Schema, SchemaGenerator};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{ChangeSet, Definition};
-use crate::{Action, Catalog, name::unknown};
+use super::change_set::{ChangeSet, Definition};
+use crate::{
+    access::{disclosure::unknown, user::Action},
+    state::Catalog,
+};
 
 /// The behaviour of one kind, implemented for its spec. All functions are deterministic: every node runs
 /// them.

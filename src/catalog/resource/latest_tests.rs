@@ -8,7 +8,11 @@ use super::{
     kind_named,
     scope_tests::{founded, may_apply},
 };
-use crate::{Catalog, Command, JobTask, NewJob, RowUpdate};
+use crate::{
+    command::Command,
+    job::{JobTask, NewJob, RowUpdate, UpdateMode},
+    state::Catalog,
+};
 
 const READINGS: &str = "[map.readings]
 key = { name = 'id', type = 'i64', affinity = 'device' }
@@ -97,8 +101,7 @@ fn wrong_definitions_are_refused() {
         let refusal = apply(&mut defined(), &text).unwrap_err();
         assert!(refusal.message.contains(expected), "{refusal} lacks {expected:?}");
     }
-    let task =
-        JobTask::Update { update: RowUpdate::Set("SET temp = 1".into()), mode: crate::UpdateMode::Plain };
+    let task = JobTask::Update { update: RowUpdate::Set("SET temp = 1".into()), mode: UpdateMode::Plain };
     let refusal = defined().apply(&Command::StartJob(NewJob::new("devices", task, Timestamp(0))));
     assert!(refusal.unwrap_err().message.contains("is read-only"));
 }

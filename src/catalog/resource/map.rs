@@ -9,10 +9,19 @@ use embergrid_api::resource::{
 use embergrid_base::row::{ORIGIN_PREFIX, enrichment::Lookup, schema_file::MapFile};
 use embergrid_types::{Result, Timestamp};
 
-use super::{ChangeSet, Definition, KindInfo, Need, connector, kind::Kind, neighbours};
+use super::{
+    change_set::{ChangeSet, Definition},
+    connector,
+    kind::{Kind, KindInfo, Need},
+    neighbours,
+};
 use crate::{
-    Action, Catalog, Command, JobTask, Map, NewJob,
+    access::user::Action,
     change::{alterations, job_start, latest, maps},
+    command::Command,
+    job::{JobTask, NewJob},
+    map::Map,
+    state::Catalog,
 };
 
 impl Kind for MapSpec {

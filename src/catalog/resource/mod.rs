@@ -8,17 +8,19 @@ mod backup;
 #[cfg(test)]
 mod backup_tests;
 mod binding;
-mod change_set;
+pub(crate) mod change_set;
 mod conflicts;
 mod connection;
 mod connector;
 #[cfg(test)]
 mod connector_tests;
 mod dead_letters;
-mod events;
+pub(crate) mod events;
+#[cfg(test)]
+mod file_reference;
 #[cfg(test)]
 mod grant_tests;
-mod kind;
+pub(crate) mod kind;
 #[cfg(test)]
 mod latest_tests;
 mod map;
@@ -30,7 +32,7 @@ mod processor;
 mod provider;
 #[cfg(test)]
 mod reference;
-mod resource_versions;
+pub(crate) mod resource_versions;
 #[cfg(test)]
 mod scope_tests;
 mod sink;
@@ -51,16 +53,13 @@ use embergrid_api::resource::{self, unknown_kind};
 use embergrid_types::{Class, Error, MapId, Result};
 use serde::{Deserialize, Serialize};
 
-use self::kind::erase;
-pub(super) use self::resource_versions::ResourceVersions;
-pub use self::{
-    change_set::{ChangeSet, Definition, MAX_APPLIED_RESOURCES},
-    events::resource_events,
-    kind::{KindInfo, Need, ResourceKind},
-};
-use super::{
-    BackupSchedule, Binding, Map, Model, Processors, ShareCounts, connector::Connectors,
-    rollout::revision_log::RevisionLogs,
+use self::kind::{ResourceKind, erase};
+use crate::{
+    backup::schedule::BackupSchedule,
+    binding::{Binding, revision_log::RevisionLogs, shares::ShareCounts},
+    connector::Connectors,
+    map::{Map, processor::Processors},
+    model::Model,
 };
 
 /// All kinds, each after those that it depends on.

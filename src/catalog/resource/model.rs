@@ -9,13 +9,16 @@ use embergrid_api::resource::{
 use embergrid_types::{Result, Timestamp};
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need,
-    kind::Kind,
+    change_set::{ChangeSet, Definition},
+    kind::{Kind, KindInfo, Need},
     versions::{Versions, alias_list, check_aliases},
 };
 use crate::{
-    Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
+    access::user::Action,
     change::models,
+    command::Command,
+    model::{InputSignature, Model, ModelVersion, NullPolicy, output::OutputSignature},
+    state::Catalog,
 };
 
 impl Kind for ModelSpec {

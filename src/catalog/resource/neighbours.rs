@@ -13,8 +13,13 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Error, Result};
 
-use super::{Need, conflicts::target_in};
-use crate::{Action, Catalog, Connector, Map, Pattern};
+use super::{conflicts::target_in, kind::Need};
+use crate::{
+    access::user::Action,
+    connector::{Connector, pattern::Pattern},
+    map::Map,
+    state::Catalog,
+};
 
 /// The name of a neighbour, and the action on its map.
 type Neighbour<'a> = (&'a str, Action<'a>);

@@ -10,12 +10,18 @@ use embergrid_api::{
 use embergrid_types::{Class, Digest, JobId, Timestamp};
 
 use super::{
-    ChangeSet,
+    change_set::ChangeSet,
     connector_tests::{apply, parse},
     kind_named,
     scope_tests::founded,
 };
-use crate::{Catalog, Command, ConnectorCommand, JobChange, JobTask, NewJob, Response, RowUpdate, UserId};
+use crate::{
+    access::user::UserId,
+    command::{Command, Response},
+    connector::command::ConnectorCommand,
+    job::{JobChange, JobTask, NewJob, RowUpdate, UpdateMode},
+    state::Catalog,
+};
 
 fn add(catalog: &mut Catalog, name: &str) -> Option<UserId> {
     catalog
@@ -29,7 +35,7 @@ fn start(number: u32, by: Option<UserId>) -> Command {
     Command::StartJob(NewJob {
         rows: 9,
         by,
-        ..NewJob::new("m", JobTask::Update { update, mode: crate::UpdateMode::Plain }, Timestamp(0))
+        ..NewJob::new("m", JobTask::Update { update, mode: UpdateMode::Plain }, Timestamp(0))
     })
 }
 

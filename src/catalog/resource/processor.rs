@@ -9,11 +9,16 @@ use embergrid_api::resource::{
 use embergrid_types::{Result, Timestamp};
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need,
-    kind::Kind,
+    change_set::{ChangeSet, Definition},
+    kind::{Kind, KindInfo, Need},
     versions::{Versions, alias_list, check_aliases},
 };
-use crate::{Action, Catalog, ProcessorVersion, change::processors, processor::Processor};
+use crate::{
+    access::user::Action,
+    change::processors,
+    map::processor::{Processor, ProcessorVersion},
+    state::Catalog,
+};
 
 impl Kind for ProcessorSpec {
     const INFO: KindInfo = KindInfo {

@@ -8,8 +8,16 @@ use embergrid_api::resource::{
 };
 use embergrid_types::{Result, Timestamp, cold_sort_by_key};
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind, user::listed};
-use crate::{Action, Catalog, Provider, change::providers};
+use super::{
+    change_set::{ChangeSet, Definition},
+    kind::{Kind, KindInfo, Need},
+    user::listed,
+};
+use crate::{
+    access::{provider::Provider, user::Action},
+    change::providers,
+    state::Catalog,
+};
 
 impl Kind for ProviderSpec {
     const INFO: KindInfo = KindInfo {

@@ -3,8 +3,17 @@
 use embergrid_api::resource::{connector::ConnectorAction, source::Start};
 use embergrid_types::{Digest, NodeId};
 
-use super::connector_tests::{apply, parse};
-use crate::{Catalog, ChangeSet, Command, ConnectorSupport, Founding, Node, User};
+use super::{
+    change_set::ChangeSet,
+    connector_tests::{apply, parse},
+};
+use crate::{
+    access::user::User,
+    cluster::{founding::Founding, member::Node},
+    command::Command,
+    connector::placement::ConnectorSupport,
+    state::Catalog,
+};
 
 const FILES: &str = "type = 'files'\ndirectory = '/data'\nshared = true";
 const KAFKA: &str = "type = 'kafka'\nbrokers = ['k:1']";

@@ -13,12 +13,18 @@ use embergrid_definitions::expr::Predicate;
 use embergrid_types::{Error, Result, Timestamp};
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need, conflicts,
-    connector::{self, CheckedSpec},
-    kind::Kind,
+    change_set::{ChangeSet, Definition},
+    conflicts, connector,
+    connector::CheckedSpec,
+    kind::{Kind, KindInfo, Need},
     neighbours,
 };
-use crate::{Action, Catalog, Map, Sink, SinkStart, name::unknown};
+use crate::{
+    access::{disclosure::unknown, user::Action},
+    connector::{Sink, SinkStart},
+    map::Map,
+    state::Catalog,
+};
 
 impl Kind for SinkSpec {
     const INFO: KindInfo = KindInfo {

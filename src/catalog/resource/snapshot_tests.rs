@@ -3,7 +3,16 @@
 use embergrid_types::{NodeId, Timestamp};
 
 use super::connector_tests::{apply, parse};
-use crate::{Catalog, Command, ConnectorCommand, ConnectorSupport, Founding, Job, Node, TaskId};
+use crate::{
+    cluster::{founding::Founding, member::Node},
+    command::Command,
+    connector::{
+        command::{ConnectorCommand, TaskId},
+        placement::ConnectorSupport,
+    },
+    job::Job,
+    state::Catalog,
+};
 
 const RESOURCES: &str = "
 [map.pay]

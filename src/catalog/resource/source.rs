@@ -17,12 +17,18 @@ use embergrid_definitions::expr::{RecordExpr, compiled_bytes};
 use embergrid_types::{Error, Result, Timestamp, shown_name};
 
 use super::{
-    ChangeSet, Definition, KindInfo, Need, conflicts,
-    connector::{self, CheckedSpec},
-    kind::Kind,
+    change_set::{ChangeSet, Definition},
+    conflicts, connector,
+    connector::CheckedSpec,
+    kind::{Kind, KindInfo, Need},
     neighbours,
 };
-use crate::{Action, Catalog, DeleteEffect, Map, Seek, Source, name::unknown};
+use crate::{
+    access::{disclosure::unknown, user::Action},
+    connector::{Seek, Source, deletes::DeleteEffect},
+    map::Map,
+    state::Catalog,
+};
 
 /// The memory of all compiled expressions of a source: enough for a hundred with regular expressions.
 const MAX_EXPRESSION_BYTES: usize = 8 << 20;

@@ -1,9 +1,17 @@
 use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
 use embergrid_types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
 
-use super::{ChangeSet, MAX_APPLIED_RESOURCES, kinds, resource_events};
+use super::{
+    change_set::{ChangeSet, MAX_APPLIED_RESOURCES},
+    events::resource_events,
+    kinds,
+};
 use crate::{
-    Catalog, Command, Founding, JobChange, JobTask, NewJob, Node, Response, change::tests::metadata::version,
+    change::tests::metadata::version,
+    cluster::{founding::Founding, member::Node},
+    command::{Command, Response},
+    job::{JobChange, JobTask, NewJob},
+    state::Catalog,
 };
 
 const ALL: &str = "

@@ -12,8 +12,17 @@ use embergrid_api::{
 };
 use embergrid_types::{Digest, Result, Timestamp};
 
-use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
-use crate::{Action, Catalog, Command, Job, User, change::users};
+use super::{
+    change_set::{ChangeSet, Definition},
+    kind::{Kind, KindInfo, Need},
+};
+use crate::{
+    access::user::{Action, User},
+    change::users,
+    command::Command,
+    job::Job,
+    state::Catalog,
+};
 
 impl Kind for UserSpec {
     const INFO: KindInfo = KindInfo {

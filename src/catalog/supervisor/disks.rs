@@ -5,7 +5,10 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::NodeId;
 
 use super::LeaderEnv;
-use crate::{Command, Configuration, Member};
+use crate::{
+    cluster::{configuration::Configuration, member::Member},
+    command::Command,
+};
 
 /// The command that is due for the disk of some node.
 pub(super) fn due(env: &LeaderEnv<'_>) -> Option<Command> {

@@ -6,7 +6,10 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Incarnation, NodeId};
 
 use super::{Beacon, DiskUse, Headroom, Settings};
-use crate::{AdaptiveTimeout, Catalog, Member};
+use crate::{
+    cluster::{adaptive_timeout::AdaptiveTimeout, member::Member},
+    state::Catalog,
+};
 
 /// After this time without heartbeats from a node, this one says that it does not hear it, even if the
 /// configured timeout is longer. That node's own timeout only begins then, so a node that does not receive

@@ -1,7 +1,7 @@
 //! Adds learners where replicas are missing.
 
 use super::{LeaderEnv, transfer_budget::TransferBudget};
-use crate::{ConfigurationChange, Step};
+use crate::cluster::configuration::{ConfigurationChange, Step};
 
 /// The learners to add now, within the transfer budget of each node.
 ///

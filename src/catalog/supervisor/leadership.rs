@@ -14,7 +14,10 @@ use super::{
     returns,
     transfer_budget::TransferBudget,
 };
-use crate::{Command, Format, Member, Response};
+use crate::{
+    cluster::{format::Format, member::Member},
+    command::{Command, Response},
+};
 
 /// An upgrade waits so long for a node of the older release that is down. Then the node has to be upgraded to
 /// return.

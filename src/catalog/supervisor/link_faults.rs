@@ -10,7 +10,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::NodeId;
 
 use super::{LeaderEnv, NetworkLink};
-use crate::{Command, Member};
+use crate::{cluster::member::Member, command::Command};
 
 /// The interval at which the leader chooses the nodes to drain.
 const CHECK_INTERVAL_US: u64 = 200_000;

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_types::NodeId;
 
 use super::{Reach, Settings, failure_detector::FailureDetector};
-use crate::Catalog;
+use crate::state::Catalog;
 
 /// The recovery time of a link doubles at most so many times.
 const MAX_DOUBLINGS: u32 = 3;

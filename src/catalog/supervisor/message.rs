@@ -6,7 +6,10 @@ use embergrid_types::{Incarnation, NodeId, PlacementVersion, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{MemoryUse, Reach};
-use crate::{Catalog, Command, Response};
+use crate::{
+    command::{Command, Response},
+    state::Catalog,
+};
 
 /// An event that a supervisor handles.
 ///

@@ -5,12 +5,12 @@
 //! from their partitions, to fill missing replicas, and to rebalance partitions. And it grants leases to the
 //! nodes that hold a partition alone. If two live nodes cannot reach each other, it drains one of them.
 //!
-//! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new
-//! control leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for
-//! a heartbeat that was received before the control group confirmed that the term is the present one. A
-//! sole holder is replaced, by [`Step::Promote`](crate::Step::Promote), only in a term in which
-//! all leases of earlier terms and of this one were waited out. A proposal from another term is refused,
-//! however late it is applied. So nobody has to know when exactly a leader was deposed.
+//! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new control
+//! leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for a
+//! heartbeat that was received before the control group confirmed that the term is the present one. A sole
+//! holder is replaced, by [`Step::Promote`](crate::cluster::configuration::Step::Promote), only in a term in
+//! which all leases of earlier terms and of this one were waited out. A proposal from another term is
+//! refused, however late it is applied. So nobody has to know when exactly a leader was deposed.
 
 mod disks;
 mod failure_detector;
@@ -49,7 +49,7 @@ use self::{
     failure_detector::FailureDetector, leadership::Leadership, link_monitor::LinkMonitor,
     placement_index::PlacementIndex, restart_timer::RestartTimer,
 };
-use super::{Catalog, Member};
+use crate::{cluster::member::Member, state::Catalog};
 
 /// The supervisor of one node.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use embergrid_base::topology::Move;
 use embergrid_types::NodeId;
 
 use super::{LeaderEnv, transfer_budget::TransferBudget};
-use crate::{Configuration, ConfigurationChange};
+use crate::cluster::configuration::{Configuration, ConfigurationChange};
 
 /// The next steps of moves: to begin, continue or finish them within the limits for the cluster and for each
 /// node. Missing replicas are filled first, and no move copies anything meanwhile.

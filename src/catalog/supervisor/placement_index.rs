@@ -9,7 +9,10 @@ use embergrid_base::topology::Move;
 use embergrid_types::{NodeId, PartitionId, cold_sort_by_key};
 
 use super::returns;
-use crate::{Catalog, Configuration, Member};
+use crate::{
+    cluster::{configuration::Configuration, member::Member},
+    state::Catalog,
+};
 
 /// A catalog with the partitions and nodes that need attention. It is computed once for each version,
 /// because every heartbeat uses it.

@@ -6,7 +6,7 @@ use embergrid_base::topology::share;
 use embergrid_types::{NodeId, PartitionId, SupervisorTerm};
 
 use super::{LeaderEnv, lease_table::LeaseTable};
-use crate::{Configuration, ConfigurationChange, Step};
+use crate::cluster::configuration::{Configuration, ConfigurationChange, Step};
 
 /// The promotions that are safe now. Adds the nodes that lose a partition by them to `moving`.
 pub(super) fn due(

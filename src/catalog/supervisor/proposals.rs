@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Effect, ProposalId, Settings};
-use crate::Command;
+use crate::command::Command;
 
 /// The kinds of proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 use embergrid_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::{Catalog, MAX_NODES};
+use crate::{limits::MAX_NODES, state::Catalog};
 
 /// A set of members, as one bit for each member of a catalog in the order of their ids.
 ///

@@ -1,7 +1,7 @@
 //! The time limit of a planned restart (protocol rule 48).
 
 use super::LeaderEnv;
-use crate::{Catalog, Restart};
+use crate::{cluster::restart::Restart, state::Catalog};
 
 /// Since when this node knows of the planned restart. Every node counts, so a new control leader does not
 /// begin again.

@@ -4,7 +4,10 @@
 use embergrid_types::NodeId;
 
 use super::{LeaderEnv, transfer_budget::TransferBudget};
-use crate::{Catalog, Configuration, ConfigurationChange, Step};
+use crate::{
+    cluster::configuration::{Configuration, ConfigurationChange, Step},
+    state::Catalog,
+};
 
 /// A former holder that could return to the partition, or is catching up.
 pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeId> {

@@ -1,7 +1,12 @@
 //! A new CA is announced before it becomes active.
 
 use super::placement::{applied, node};
-use crate::{Authority, Catalog, Command, Founding, Response};
+use crate::{
+    access::authority::Authority,
+    cluster::founding::Founding,
+    command::{Command, Response},
+    state::Catalog,
+};
 
 fn add(name: &str, is_first: bool) -> Command {
     let authority = Authority { certificate: name.to_owned(), key: format!("the key of {name}") };

@@ -5,7 +5,15 @@ use std::collections::BTreeMap;
 use embergrid_types::{Class, Epoch, Generation, Incarnation, JoinId, NodeId, PlacementVersion};
 
 use super::placement::{applied, change, cluster, fail, health, held, replica, start, welcome};
-use crate::{Catalog, Command, Configuration, Health, MemberState, Response, Step};
+use crate::{
+    cluster::{
+        configuration::{Configuration, Step},
+        member::MemberState,
+        partition_health::Health,
+    },
+    command::{Command, Response},
+    state::Catalog,
+};
 
 fn primaries(catalog: &Catalog) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();

@@ -4,7 +4,17 @@ use embergrid_api::admin::Keep;
 use embergrid_types::{Epoch, Generation, Incarnation, NodeId, PartitionId, Position, Seq};
 
 use super::placement::node;
-use crate::{Catalog, Command, Durability, Founding, Integrity, Inventory, Node, Offer, Response, Step};
+use crate::{
+    cluster::{
+        configuration::Step,
+        durability::{Durability, Integrity, Inventory},
+        founding::Founding,
+        member::Node,
+        recovery::Offer,
+    },
+    command::{Command, Response},
+    state::Catalog,
+};
 
 fn durable(id: u64) -> Node {
     Node { durability: Durability::Async, ..node(id) }

@@ -8,7 +8,11 @@ use super::{
     metadata::{screening, toured},
     placement,
 };
-use crate::{Catalog, Command, JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, Response, RowUpdate};
+use crate::{
+    command::{Command, Response},
+    job::{JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, RowUpdate, UpdateMode},
+    state::Catalog,
+};
 
 fn start(catalog: &mut Catalog, task: JobTask, condition: Option<&str>) -> JobId {
     let new =
@@ -38,7 +42,7 @@ fn run_until_purge(catalog: &mut Catalog, job: JobId) {
 fn a_purge_redacts_the_jobs_that_have_ended() {
     let mut catalog = toured();
     let update =
-        |text: &str| JobTask::Update { update: RowUpdate::Set(text.into()), mode: crate::UpdateMode::Plain };
+        |text: &str| JobTask::Update { update: RowUpdate::Set(text.into()), mode: UpdateMode::Plain };
     let ended = start(&mut catalog, update("SET a = 'ida@'"), Some("b = 'ida@'"));
     report(&mut catalog, ended, u16::MAX, Some("row ida@: too long"));
     let running = start(&mut catalog, update("SET a = 1"), Some("b = 2"));

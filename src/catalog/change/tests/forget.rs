@@ -2,7 +2,11 @@
 
 use embergrid_types::{Incarnation, NodeId};
 
-use crate::{Catalog, Command, Durability, Founding, Node, invariants::check_step};
+use crate::{
+    cluster::{durability::Durability, founding::Founding, invariants::check_step, member::Node},
+    command::Command,
+    state::Catalog,
+};
 
 /// Three nodes with disks, of which these have failed.
 fn cluster(failed: &[u64]) -> Catalog {

@@ -10,8 +10,11 @@ use super::{
     users,
 };
 use crate::{
-    Catalog, Command, Job, JobChange, JobPart, JobTally, JobTask, MAX_BACKTESTS_OF_A_USER,
-    MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, NewJob, Response, RowUpdate,
+    command::{Command, Response},
+    job::{Erasure, Job, JobChange, JobPart, JobTally, JobTask, NewJob, RowUpdate, UpdateMode},
+    limits::{MAX_BACKTESTS_OF_A_USER, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS},
+    model::ModelVersion,
+    state::Catalog,
 };
 
 const FIRST: JobId = JobId(1);
@@ -187,10 +190,8 @@ fn what_cannot_be_scored_is_not_started() {
 fn a_job_follows_its_binding_while_that_is_there() {
     let mut catalog = toured();
     step(&mut catalog, &score("screen", 0));
-    let version = crate::ModelVersion {
-        version: 2,
-        ..crate::ModelVersion::clone(catalog.model_version("cancer", 1).unwrap())
-    };
+    let version =
+        ModelVersion { version: 2, ..ModelVersion::clone(catalog.model_version("cancer", 1).unwrap()) };
     catalog
         .apply(&Command::AddModel { version, alias: None, at: Default::default(), by: None, force: false })
         .unwrap();
@@ -281,7 +282,7 @@ fn only_so_many_jobs_are_under_way() {
     let error = refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS]));
     assert!(error.contains("there are 16 unfinished jobs already"), "{error}");
     let erase = |map, number: usize| {
-        let mut erasure = crate::Erasure::default();
+        let mut erasure = Erasure::default();
         erasure.subjects.kinds.insert(number.to_string());
         Command::StartJob(NewJob::new(map, JobTask::Erase(erasure), Timestamp(0)))
     };
@@ -308,7 +309,7 @@ fn with_update() -> Catalog {
     let at = Timestamp(0);
     let start = Command::StartJob(NewJob {
         rows: 9,
-        ..NewJob::new(map, JobTask::Update { update, mode: crate::UpdateMode::Plain }, at)
+        ..NewJob::new(map, JobTask::Update { update, mode: UpdateMode::Plain }, at)
     });
     catalog.apply(&start).unwrap();
     catalog

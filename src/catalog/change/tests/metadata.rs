@@ -11,8 +11,18 @@ use embergrid_types::{
 use proptest::prelude::*;
 
 use crate::{
-    Catalog, Command, Configuration, ElementKind, Founding, InputSignature, ModelKind, ModelVersion, Node,
-    NullPolicy, OutputRole, OutputSignature, Replica, Response, kind_named,
+    cluster::{
+        configuration::{Configuration, Replica},
+        founding::Founding,
+        member::Node,
+    },
+    command::{Command, Response},
+    model::{
+        ElementKind, InputSignature, ModelKind, ModelVersion, NullPolicy,
+        output::{OutputRole, OutputSignature},
+    },
+    resource::kind_named,
+    state::Catalog,
 };
 
 fn node() -> Node {

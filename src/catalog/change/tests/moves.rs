@@ -6,7 +6,11 @@ use embergrid_base::topology::Move;
 use embergrid_types::{Epoch, Incarnation, JoinId, NodeId, PartitionId};
 
 use super::placement::{applied, change, cluster, fail, held, replica, start, welcome};
-use crate::{Catalog, Command, Configuration, Response, Step};
+use crate::{
+    cluster::configuration::{Configuration, Step},
+    command::{Command, Response},
+    state::Catalog,
+};
 
 fn drain(id: u64) -> Command {
     Command::DrainNode { node: NodeId(id), incarnation: Incarnation(1) }

@@ -8,9 +8,16 @@ use embergrid_types::{
 };
 
 use crate::{
-    Catalog, Command, Configuration, ConfigurationChange, Founding, Health, MAX_NODES, Node, Replica,
-    Response, Step,
-    invariants::{check, check_step},
+    cluster::{
+        configuration::{Configuration, ConfigurationChange, Replica, Step},
+        founding::Founding,
+        invariants::{check, check_step},
+        member::Node,
+        partition_health::Health,
+    },
+    command::{Command, Response},
+    limits::MAX_NODES,
+    state::Catalog,
 };
 
 pub(super) fn node(id: u64) -> Node {

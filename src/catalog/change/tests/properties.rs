@@ -4,7 +4,14 @@ use embergrid_types::{Epoch, Generation, Incarnation, JoinId, NodeId, PartitionI
 use proptest::prelude::*;
 
 use super::placement::{cluster, node};
-use crate::{Catalog, Command, Configuration, ConfigurationChange, Step, invariants::check_step};
+use crate::{
+    cluster::{
+        configuration::{Configuration, ConfigurationChange, Step},
+        invariants::check_step,
+    },
+    command::Command,
+    state::Catalog,
+};
 
 /// Something that is proposed: by its numbers, which are made to fit the catalog most of the time.
 #[derive(Clone, Debug)]

@@ -7,7 +7,15 @@ use super::{
     placement::{applied, cluster},
     users::add,
 };
-use crate::{Action, Catalog, ChangeSet, Command, User, UserClaims};
+use crate::{
+    access::{
+        provider::UserClaims,
+        user::{Action, User},
+    },
+    command::Command,
+    resource::change_set::ChangeSet,
+    state::Catalog,
+};
 
 const PROVIDER: &str =
     "[provider.sso]\nissuer = 'https://sso'\nclient_id = 'grid'\ngroups = { a = ['read:a'], b = ['read:b'] }";

@@ -3,7 +3,14 @@
 use embergrid_types::Result;
 
 use super::metadata::{binding, toured, version};
-use crate::{Catalog, Command, ElementKind, ModelVersion, OutputRole, OutputSignature};
+use crate::{
+    command::Command,
+    model::{
+        ElementKind, ModelVersion,
+        output::{OutputRole, OutputSignature},
+    },
+    state::Catalog,
+};
 
 fn output(name: &str, role: OutputRole, labels: &[&str]) -> OutputSignature {
     OutputSignature::new(name, ElementKind::F32, role, labels.iter().map(|label| (*label).into()).collect())

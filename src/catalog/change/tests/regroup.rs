@@ -3,7 +3,16 @@
 use embergrid_types::NodeId;
 
 use super::placement::{cluster, node};
-use crate::{Catalog, Command, Durability, Health, Integrity, Inventory, Node, invariants::check};
+use crate::{
+    cluster::{
+        durability::{Durability, Integrity, Inventory},
+        invariants::check,
+        member::Node,
+        partition_health::Health,
+    },
+    command::Command,
+    state::Catalog,
+};
 
 const SURVIVOR: NodeId = NodeId(3);
 

@@ -4,7 +4,15 @@ use embergrid_base::row::schema_file::MapFile;
 use embergrid_types::{Class, MapId};
 
 use super::placement::cluster;
-use crate::{Catalog, ClusterHealth, Command, Health, MapTarget, Observations, RestoreStep};
+use crate::{
+    backup::{RestoreStep, map::MapTarget},
+    cluster::{
+        health::{ClusterHealth, Observations},
+        partition_health::Health,
+    },
+    command::Command,
+    state::Catalog,
+};
 
 fn create(name: &str) -> Command {
     Command::apply_map(&MapFile::plain(name))

@@ -1,7 +1,10 @@
 //! Formats during a rolling upgrade.
 
 use super::placement::{cluster, node};
-use crate::{Command, Format, Node};
+use crate::{
+    cluster::{format::Format, member::Node},
+    command::Command,
+};
 
 fn start(id: u64, format: u16) -> Command {
     Command::StartNode { node: Node { format: Format(format), ..node(id) }, after: None, found: None }

@@ -7,7 +7,13 @@ use embergrid_types::{CatalogVersion, Digest, Timestamp};
 use proptest::prelude::*;
 
 use super::placement::{applied, node};
-use crate::{Catalog, Command, Founding, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, Response, User};
+use crate::{
+    access::user::User,
+    cluster::founding::Founding,
+    command::{Command, Response},
+    limits::{MAX_GRANTS, MAX_TOKEN_OVERLAP_MS},
+    state::Catalog,
+};
 
 fn founded(administrator: Option<Digest>) -> Catalog {
     let mut catalog = Catalog::default();

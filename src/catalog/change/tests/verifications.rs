@@ -11,7 +11,10 @@ use embergrid_types::{JobId, PartitionId, Timestamp};
 
 use super::placement::cluster;
 use crate::{
-    Catalog, Command, FeatureFindings, JobChange, JobPart, MAX_JOBS, MAX_VERIFICATIONS_OF_A_MAP, NewJob,
+    command::Command,
+    job::{JobChange, JobPart, NewJob, verification::FeatureFindings},
+    limits::{MAX_JOBS, MAX_VERIFICATIONS_OF_A_MAP},
+    state::Catalog,
 };
 
 const HOUR_MS: i64 = 3_600_000;

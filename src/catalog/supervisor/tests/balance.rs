@@ -6,7 +6,13 @@ use embergrid_types::{Incarnation, NodeId, PartitionId};
 
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::{
-    Catalog, Command, Configuration, ConfigurationChange, Node, Step, invariants::check_step,
+    cluster::{
+        configuration::{Configuration, ConfigurationChange, Step},
+        invariants::check_step,
+        member::Node,
+    },
+    command::Command,
+    state::Catalog,
     supervisor::Headroom,
 };
 

@@ -8,7 +8,9 @@ use std::{
 use embergrid_types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
 use crate::{
-    Catalog, Command, Durability, Founding, Node, Response,
+    cluster::{durability::Durability, founding::Founding, member::Node},
+    command::{Command, Response},
+    state::Catalog,
     supervisor::{
         Beacon, DiskUse, Effect, Grant, Headroom, Input, MemoryUse, ProposalId, Settings, Supervisor,
     },

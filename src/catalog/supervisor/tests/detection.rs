@@ -1,7 +1,7 @@
 use embergrid_types::{Error, Incarnation, NodeId, Now};
 
 use super::bench::{Bench, cluster, fail, node, welcome};
-use crate::{Command, supervisor::Input};
+use crate::{command::Command, supervisor::Input};
 
 #[test]
 fn a_node_that_is_silent_for_the_timeout_fails() {

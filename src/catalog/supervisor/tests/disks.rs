@@ -7,7 +7,13 @@ use super::{
     bench::{Bench, durable_cluster},
     restarts::{health, run},
 };
-use crate::{ClusterHealth, Health, NodeState, Observations, supervisor::Headroom};
+use crate::{
+    cluster::{
+        health::{ClusterHealth, NodeState, Observations},
+        partition_health::Health,
+    },
+    supervisor::Headroom,
+};
 
 const ALL: &[u64] = &[1, 2, 3];
 

@@ -3,7 +3,14 @@ use std::collections::BTreeMap;
 use embergrid_types::{Epoch, Generation, NodeId, PartitionId};
 
 use super::bench::{Bench, cluster, fail, node, welcome};
-use crate::{Command, Configuration, ConfigurationChange, Health, Response, Step, supervisor::Headroom};
+use crate::{
+    cluster::{
+        configuration::{Configuration, ConfigurationChange, Step},
+        partition_health::Health,
+    },
+    command::{Command, Response},
+    supervisor::Headroom,
+};
 
 fn targets(command: &Command) -> Vec<(u16, u64)> {
     let Command::Configure(changes) = command else { panic!("{command:?}") };

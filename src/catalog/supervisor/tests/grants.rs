@@ -1,7 +1,7 @@
 use embergrid_types::SupervisorTerm;
 
 use super::bench::{Bench, cluster, fail, node};
-use crate::{Command, supervisor::Effect};
+use crate::{command::Command, supervisor::Effect};
 
 #[test]
 fn a_sole_holder_is_granted_a_lease_after_a_confirmation_that_began_after_its_beacon() {

@@ -9,9 +9,15 @@ use super::{
     bench::{Bench, durable, durable_cluster},
 };
 use crate::{
-    Catalog, ClusterHealth, Command, Configuration, Health, Integrity, Inventory, NodeState, Observations,
-    Step,
-    invariants::check_step,
+    cluster::{
+        configuration::{Configuration, Step},
+        durability::{Integrity, Inventory},
+        health::{ClusterHealth, NodeState, Observations},
+        invariants::check_step,
+        partition_health::Health,
+    },
+    command::Command,
+    state::Catalog,
     supervisor::{Beacon, Input, MemoryUse, NetworkLink, Reach, Settings, Supervisor},
 };
 

@@ -5,7 +5,9 @@ use embergrid_types::{Error, JoinId, NodeId, PartitionId, SupervisorTerm};
 
 use super::bench::{Bench, cluster, fail};
 use crate::{
-    Catalog, Command, Configuration, ConfigurationChange, Response, Step,
+    cluster::configuration::{Configuration, ConfigurationChange, Step},
+    command::{Command, Response},
+    state::Catalog,
     supervisor::{Effect, ProposalId},
 };
 

@@ -7,8 +7,18 @@ use super::{
     bench::{Bench, cluster, durable, durable_cluster, fail, node},
 };
 use crate::{
-    Catalog, ClusterHealth, Command, Health, Holdup, Integrity, Inventory, NodeState, Observations, Restart,
-    Step, invariants::check_step, supervisor::Headroom,
+    cluster::{
+        configuration::Step,
+        durability::{Integrity, Inventory},
+        health::{ClusterHealth, NodeState, Observations},
+        invariants::check_step,
+        partition_health::Health,
+        restart::Restart,
+        startup::Holdup,
+    },
+    command::Command,
+    state::Catalog,
+    supervisor::Headroom,
 };
 
 const WAIT_MS: u64 = 60_000;

@@ -12,8 +12,12 @@ use embergrid_types::{Error, Incarnation, NodeId, Now, PartitionId, Result};
 
 use super::bench::{cluster, node};
 use crate::{
-    Catalog, Command, ConfigurationChange, Replica, Response, Step,
-    invariants::check_step,
+    cluster::{
+        configuration::{ConfigurationChange, Replica, Step},
+        invariants::check_step,
+    },
+    command::{Command, Response},
+    state::Catalog,
     supervisor::{Beacon, Effect, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
 };
 

@@ -1,0 +1,103 @@
+//! Errors about unknown names and about resources in use, and which names they may disclose to a user.
+//!
+//! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or
+//! binding. The server passes each error through [`Catalog::disclose`], which knows the user.
+
+use embergrid_api::resource::{Spec, model::ModelSpec};
+use embergrid_types::{Class, Error, ErrorDetail, nearest, shown_name};
+
+use super::user::{Action, User};
+use crate::{binding::Binding, change::listing, resource::kind_named, state::Catalog};
+
+/// The error for an unknown `what` of this name.
+pub(crate) fn unknown(what: &str, name: &str) -> Error {
+    let name = shown_name(name).to_string();
+    Error::not_found(format!("there is no {what} `{name}`"))
+        .detail(ErrorDetail::Unknown { kind: what.into(), name })
+}
+
+/// As `unknown`, and suggests the nearest name. Only for names that every recipient of the error may see.
+pub(crate) fn missing<'a>(what: &str, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
+    suggest(unknown(what, name), name, known.into_iter().map(String::as_str))
+}
+
+fn suggest<'a>(error: Error, name: &str, known: impl Iterator<Item = &'a str>) -> Error {
+    match nearest(name, known) {
+        Some(near) => error.hint(format!("did you mean `{near}`?")),
+        None => error,
+    }
+}
+
+/// The error for removing a resource, or one version of a model, while a resource of the kind `referrer`
+/// refers to it. It does not name that resource, which the user may have no grant for.
+pub(crate) fn referenced(kind: &str, name: &str, version: Option<u32>, referrer: &str) -> Error {
+    let part = version.map(|version| format!("version {version} of ")).unwrap_or_default();
+    let detail =
+        ErrorDetail::Referenced { kind: kind.into(), name: name.into(), version, referrer: referrer.into() };
+    Error::conflict(format!("{part}the {kind} `{name}` is named by a {referrer}")).detail(detail).hint(
+        format!(
+            "delete the {referrer} first: `embergrid get {referrer}`, then `embergrid delete {referrer} NAME`"
+        ),
+    )
+}
+
+impl Catalog {
+    /// A hint with the resources that keep another one, or a version of a model, from being removed, as far
+    /// as the user may see them.
+    fn name_referrers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
+        let ErrorDetail::Referenced { kind, name, version, referrer } = error.detail.as_deref()? else {
+            return None;
+        };
+        let kind = kind.as_str();
+        let name = name.as_str();
+        let referrer = kind_named(referrer).ok()?;
+        let mut names = referrer.referrers(self, kind, name);
+        names.retain(|name| may(referrer.to_see(self, name).action()));
+        if let Some(version) = *version {
+            let holds = |binding: &Binding| self.models_held(binding).any(|held| held == (name, version));
+            names.retain(|name| self.binding(name).is_ok_and(|binding| holds(binding)));
+        }
+        let names = Some(listing(names.into_iter())).filter(|names| !names.is_empty())?;
+        let held = match kind {
+            ModelSpec::KIND => {
+                "; a binding also holds its candidate, and the revision that a rollback returns to"
+            }
+            _ => "",
+        };
+        Some(format!("change or delete {names} first: `embergrid delete {} NAME`{held}", referrer.name()))
+    }
+
+    /// An error as a user gets it: with the nearest name that the user may list, and without the details of a
+    /// binding that the user may not read: they quote its expressions. Without a user, everything may be
+    /// listed.
+    pub fn disclose(&self, error: Error, user: Option<&User>) -> Error {
+        let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
+        // A new version of a model is tried with every binding that follows its alias.
+        let about = error.message.strip_prefix("binding `").and_then(|rest| rest.split_once("`: "));
+        let binding = about.and_then(|(name, _)| self.stored.bindings.get(name));
+        if binding.is_some_and(|binding| !may(Action::Read(&binding.spec.map))) {
+            return Error::new(
+                error.class,
+                "this does not fit a binding of a map that the user may not read",
+            )
+            .hint("a user with the grant `read` on that map is told why");
+        }
+        if let Some(hint) = self.name_referrers(&error, &may) {
+            return error.hint(hint);
+        }
+        let Some(ErrorDetail::Unknown { kind: what, name }) =
+            error.detail.as_deref().filter(|_| error.class == Class::NotFound)
+        else {
+            return error;
+        };
+        // The nearest name would be that of the model, whose deletion removes all its versions.
+        if matches!(what.as_str(), "model" | "processor") && name.contains('@') {
+            let hint =
+                format!("a {what}'s name has no `@`; to remove one version, use `embergrid {what} remove`");
+            return error.hint(hint);
+        }
+        let Ok(kind) = kind_named(what) else { return error };
+        let visible = kind.names(self).into_iter().filter(|name| may(kind.to_see(self, name).action()));
+        suggest(error.clone(), name, visible)
+    }
+}

@@ -1,0 +1,65 @@
+//! The cluster's key.
+
+use std::fmt;
+
+use embergrid_types::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::state::Catalog;
+
+/// A random key that all nodes of a cluster share, generated when the cluster is founded. Nodes use it to
+/// sign the tokens that they give to clients. It is never sent to a client.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterKey([u8; 32]);
+
+impl ClusterKey {
+    /// The key with these random bytes.
+    pub fn new(random: [u8; 32]) -> Self {
+        ClusterKey(random)
+    }
+}
+
+impl Catalog {
+    /// Derives a key for one purpose, the same on all nodes. It reveals nothing about the keys for other
+    /// purposes.
+    pub fn derive_key(&self, purpose: &'static str) -> Result<[u8; 32]> {
+        let key = self.key.as_ref().ok_or_else(|| Error::internal("the catalog lacks the cluster's key"))?;
+        Ok(blake3::derive_key(purpose, &key.0))
+    }
+}
+
+/// The key that authenticates the dead letters of one connector. Unlike the cluster's key it is in backups,
+/// as its letters are.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SealKey([u8; 32]);
+
+impl SealKey {
+    /// The key of a new connector. Only a catalog that no node serves lacks the cluster's key.
+    pub(crate) fn derive(catalog: &Catalog, connector: u64) -> Self {
+        let root = SealKey(catalog.derive_key("embergrid dead letters").unwrap_or_default());
+        SealKey(root.mac(&[&connector.to_le_bytes()]).into())
+    }
+
+    /// The message authentication code of a list of parts. It compares in constant time.
+    pub fn mac(&self, parts: &[&[u8]]) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+        }
+        hasher.finalize()
+    }
+}
+
+impl fmt::Debug for SealKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SealKey(..)")
+    }
+}
+
+impl fmt::Debug for ClusterKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClusterKey(..)")
+    }
+}

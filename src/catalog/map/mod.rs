@@ -1,0 +1,229 @@
+//! The definition of maps.
+//!
+//! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
+//! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
+//! erased rows and dropped maps from the logs and snapshots of all nodes.
+
+pub(crate) mod processor;
+pub(crate) mod purge;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use embergrid_base::row::{
+    Expiry, Kind, Schema,
+    enrichment::{Enrichment, Lookup, Windows},
+    latest::Latest,
+    rolling_file::{Feature, Rolling},
+    schema_file::WhenFull,
+};
+use embergrid_definitions::{
+    enrich::MapShape,
+    expr::{Scope, Update},
+};
+use embergrid_types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// A map of the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Map {
+    /// Its id, which is never reused: an entry for a dropped map cannot reach a new map of the same name.
+    pub id: MapId,
+    /// Its name.
+    pub name: String,
+    /// The name of the key, which is a column in files.
+    pub key_name: Option<String>,
+    /// The type of its keys; any type if none.
+    pub key_kind: Option<KeyKind>,
+    /// Whether its rows are indexed by their affinity.
+    #[serde(default)]
+    pub has_affinity_index: bool,
+    /// The type of its values.
+    pub kind: MapKind,
+    /// The policy for writes at the memory limit.
+    pub when_full: WhenFull,
+    /// The limit of its rows and window states in the whole cluster, in bytes.
+    #[serde(default)]
+    pub max_memory: Option<u64>,
+    /// Whether its spec says `events = true`. See [`is_event_map`](Self::is_event_map).
+    pub events: bool,
+    /// Its rolling features.
+    pub rolling: Option<Rolling>,
+    /// Its labels, context and computed columns.
+    pub enrichment: Enrichment,
+    /// When its rows expire.
+    pub expiry: Expiry,
+    /// Whether an earlier definition had a `ttl` or a `max_idle`.
+    pub had_expiry: bool,
+    /// A fencing token that rises when an erasure has removed its rows. Partitions refuse the results of jobs
+    /// that know another definition of the map, so none brings an erased value back (protocol rule 95).
+    pub erasures: u32,
+    /// The time at which the last erasure had removed its rows. The snapshot of a table inserts no event up
+    /// to then, because the table may still have the erased ones.
+    pub erased_at: Option<Timestamp>,
+    /// For a latest map: its parent, whose `[rolling.latest]` defines it (protocol rule 101).
+    pub latest_of: Option<MapId>,
+}
+
+/// The type of a map's values.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MapKind {
+    /// Opaque bytes.
+    Plain,
+    /// Rows with a schema.
+    Feature {
+        /// All versions of the schema, oldest first, never empty. The last one can read rows of all versions.
+        schemas: Vec<Arc<Schema>>,
+    },
+}
+
+impl Map {
+    /// Whether its rows are events, which their first write fixes. Otherwise it is a state map, whose rows
+    /// every write replaces.
+    #[inline]
+    pub fn is_event_map(&self) -> bool {
+        self.events || self.rolling.is_some()
+    }
+
+    /// The features that are not retired: those of its own entity, then those of its sections.
+    pub fn features(&self) -> impl Iterator<Item = &Feature> {
+        let others = self.enrichment.windows().flat_map(Windows::active);
+        self.rolling.iter().flat_map(Rolling::active).chain(others)
+    }
+
+    /// Its `[rolling.latest]`.
+    pub fn latest(&self) -> Option<&Latest> {
+        self.rolling.as_ref()?.latest.as_ref()
+    }
+
+    /// Refuses a latest map as the target of a write, a job, a binding or a source. The error does not name
+    /// the parent, which the user may have no grant for.
+    #[inline]
+    pub fn check_writable(&self) -> Result<()> {
+        if self.latest_of.is_none() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "the map `{}` is read-only: it has the latest rows of another map",
+            self.name
+        ))
+        .hint("write, score or erase in the map that names it under [rolling.latest]"))
+    }
+
+    /// The names of the derived columns that are neither hidden nor retired.
+    pub fn active_columns(&self) -> BTreeSet<String> {
+        let lookups = self.enrichment.lookups().flat_map(Lookup::column_names);
+        self.backfillable_columns().chain(lookups).collect()
+    }
+
+    /// The names of the active columns that a backfill can compute: features, the columns of static lookups,
+    /// and computed columns.
+    pub fn backfillable_columns(&self) -> impl Iterator<Item = String> + '_ {
+        self.backfillable().map(|(name, _)| name)
+    }
+
+    /// The [backfillable columns](Self::backfillable_columns) that were added since an earlier state of the
+    /// map, or since it was created.
+    pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
+        let MapKind::Feature { schemas } = &self.kind else { return Vec::new() };
+        let earlier: BTreeSet<_> = match since.filter(|earlier| earlier.id == self.id) {
+            Some(earlier) => earlier.backfillable().collect(),
+            None => {
+                let first = schemas.iter().take(1).flat_map(|first| first.columns());
+                first.map(|column| (column.name.clone(), None)).collect()
+            }
+        };
+        self.backfillable().filter(|column| !earlier.contains(column)).map(|(name, _)| name).collect()
+    }
+
+    /// The name of each backfillable column, with its `revived_at`.
+    fn backfillable(&self) -> impl Iterator<Item = (String, Option<SchemaId>)> + '_ {
+        let features = self.features().map(|feature| (feature.name.clone(), feature.revived_at));
+        let lookups = self.enrichment.lookups().filter(|lookup| lookup.is_static);
+        let copies = lookups.flat_map(|lookup| lookup.column_names().map(|name| (name, lookup.revived_at)));
+        let computed =
+            self.enrichment.active_computed().map(|column| (column.name.clone(), column.revived_at));
+        features.chain(copies).chain(computed)
+    }
+
+    /// When its last column was added or revived, in the order of schemas. A row that is written now has sent
+    /// its events to all series up to this level.
+    pub fn level(&self) -> SchemaId {
+        self.schema().map_or(SchemaId::default(), |schema| self.enrichment.level(schema))
+    }
+
+    /// The map as far as enrichment depends on it.
+    pub fn shape(&self) -> MapShape<'_> {
+        let schema = self.schema();
+        let rolling = self.rolling.as_ref();
+        MapShape { id: self.id, key: self.key_kind, schema, rolling, enrichment: &self.enrichment }
+    }
+
+    /// The names that a condition on its rows may use.
+    pub fn scope(&self) -> Scope<'_> {
+        match self.schema() {
+            Some(schema) => Scope::feature(schema, self.key_kind).with_key_name(self.key_name.as_deref()),
+            None => Scope::plain(self.key_kind),
+        }
+    }
+
+    /// Parses `SET column = expression, ..` for its present schema. `now` is the value of `now()`.
+    pub fn parse_update(&self, text: &str, now: Timestamp) -> Result<Update> {
+        self.schema_to_update()?;
+        Update::parse(text, &self.scope().with_now(Some(now)))
+    }
+
+    /// Whether its settings may have removed rows.
+    pub fn may_have_lost_rows(&self) -> bool {
+        self.had_expiry || self.expiry != Expiry::default() || self.when_full == WhenFull::Evict
+    }
+
+    /// The present schema, under which rows are written; none for a plain map.
+    #[inline]
+    pub fn schema(&self) -> Option<&Arc<Schema>> {
+        match &self.kind {
+            MapKind::Plain => None,
+            MapKind::Feature { schemas } => schemas.last(),
+        }
+    }
+
+    /// All its schemas, oldest first; none for a plain map.
+    pub fn schemas(&self) -> &[Arc<Schema>] {
+        if let MapKind::Feature { schemas } = &self.kind { schemas } else { &[] }
+    }
+
+    /// The column of the event time: that of the rolling features, or else the only written timestamp apart
+    /// from labels.
+    pub fn time_column(&self) -> Option<usize> {
+        let schema = self.schema()?;
+        if let Some(rolling) = &self.rolling {
+            return schema.column(&rolling.time);
+        }
+        let is_of_label = |name: &str| self.enrichment.label_of(schema, name).is_some();
+        let mut times = schema.columns().iter().filter(|column| {
+            column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
+        });
+        schema.column(&times.next()?.name).filter(|_| times.next().is_none())
+    }
+
+    /// A token for all that a client must know to encode keys and rows, and to order events. It is the same
+    /// on all nodes of `cluster`, and on no others.
+    pub fn layout(&self, cluster: u64) -> String {
+        let id = self.id.0;
+        let schema = self.schema().map_or(0, |schema| schema.id().0);
+        let kind = self.key_kind.map_or(u8::MAX, |kind| kind as u8);
+        let key = self.key_name.as_deref().unwrap_or_default();
+        let time = self.rolling.as_ref().map_or("", |rolling| &rolling.time);
+        let parts = format!("{cluster} {id} {schema} {kind} {} {key}{time}", key.len());
+        let mut token = Digest::of(parts.as_bytes()).to_string();
+        token.truncate(16);
+        token
+    }
+
+    /// The schema for an update of columns, which a plain map refuses.
+    pub fn schema_to_update(&self) -> Result<&Arc<Schema>> {
+        self.schema().ok_or_else(|| {
+            Error::invalid(format!("the map `{}` is plain: its values have no columns to update", self.name))
+        })
+    }
+}

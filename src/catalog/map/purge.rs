@@ -1,0 +1,134 @@
+//! Purges (protocol rule 96): removed data leaves the logs, the snapshots and the kept answers of all nodes.
+//!
+//! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so
+//! that one number divides the logs of all partitions.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::row::Schema;
+use embergrid_definitions::expr::mask_literals;
+use embergrid_types::{CatalogVersion, MapId};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    job::{Job, JobStage, JobTask, RowUpdate},
+    state::Catalog,
+};
+
+/// Replaces the first error of a job.
+const PURGED: &str = "an erasure has purged the reason";
+
+/// The progress of all purges. A later one includes the earlier ones.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Purge {
+    begun: CatalogVersion,
+    enforced: CatalogVersion,
+    maps: BTreeMap<MapId, MapPurge>,
+}
+
+/// The last purge that was begun for a map.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct MapPurge {
+    begun: CatalogVersion,
+    /// The map's schema at that time. Backups have no catalog, and need it to find the scores in kept
+    /// answers.
+    schema: Option<Arc<Schema>>,
+}
+
+impl Purge {
+    /// The last purge that has begun.
+    pub fn begun(&self) -> CatalogVersion {
+        self.begun
+    }
+
+    /// The last purge whose grace period is over. Entries of earlier catalog versions are deleted.
+    pub fn enforced(&self) -> CatalogVersion {
+        self.enforced
+    }
+
+    /// Whether a purge is in its grace period.
+    pub fn is_pending(&self) -> bool {
+        self.enforced < self.begun
+    }
+
+    /// Whether an answer from this catalog version is purged. One whose map is unknown may be of any map.
+    pub fn covers(&self, map: Option<MapId>, answered: CatalogVersion) -> bool {
+        answered < self.enforced
+            && map.is_none_or(|map| self.maps.get(&map).is_some_and(|last| last.begun > answered))
+    }
+
+    /// A schema that reads the rows in all purged answers of a map.
+    pub fn schema(&self, map: MapId) -> Option<&Schema> {
+        self.maps.get(&map)?.schema.as_deref()
+    }
+}
+
+impl Catalog {
+    /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the
+    /// catalog's version.
+    pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
+        // No later erasure can name a dropped map.
+        let is_covered = |job: &Job| job.map == map || !self.stored.maps.contains_key(&job.map);
+        let ended = self
+            .jobs
+            .values_mut()
+            .filter(|job| is_covered(job) && job.state.is_over() && job.may_quote_rows());
+        ended.for_each(|job| Arc::make_mut(job).redact());
+        let purge = Arc::make_mut(&mut self.purge);
+        purge.begun = CatalogVersion(self.version.0 + 1);
+        let schema = self.stored.maps.get(&map).and_then(|map| map.schema().cloned());
+        purge.maps.insert(map, MapPurge { begun: purge.begun, schema });
+        purge.maps.retain(|map, _| self.stored.maps.contains_key(map));
+        purge.begun
+    }
+
+    /// Ends the grace period of a purge. Returns false if it is in none.
+    pub(crate) fn enforce_purge(&mut self, purge: CatalogVersion) -> bool {
+        let is_pending = self.purge.enforced < purge && purge <= self.purge.begun;
+        if is_pending {
+            Arc::make_mut(&mut self.purge).enforced = purge;
+            for job in
+                self.jobs.values_mut().filter(|job| job.stage == JobStage::Purge && !job.state.is_over())
+            {
+                if let JobTask::Erase(erasure) = &mut Arc::make_mut(job).task
+                    && erasure.purge <= purge
+                {
+                    erasure.subjects.tags.clear();
+                }
+            }
+        }
+        is_pending
+    }
+}
+
+impl Job {
+    /// Whether its record, or the position of an update, may have a value of a row.
+    pub fn may_quote_rows(&self) -> bool {
+        let names_values = match &self.task {
+            JobTask::Update { .. } | JobTask::Backtest { .. } => true,
+            JobTask::Rebuild { scope, .. } => scope.entities().is_some(),
+            // One that is under way may yet report a row that it has read.
+            JobTask::Verify { .. } => !self.state.is_over() || self.findings.has_examples(),
+            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => false,
+        };
+        let has_error = self.refusal.is_some() || (self.pause_reason.is_some() && self.erasure().is_none());
+        !self.is_redacted && (names_values || has_error || self.condition.is_some())
+    }
+
+    /// Removes all values from the record of an ended job. An erasure knows only hashes, so it cannot pick
+    /// those of its entities.
+    fn redact(&mut self) {
+        self.is_redacted = true;
+        self.changed_rows.clear();
+        self.condition = self.condition.as_deref().map(mask_literals);
+        self.refusal = self.refusal.as_ref().map(|_| PURGED.to_owned());
+        match &mut self.task {
+            JobTask::Update { update: RowUpdate::Set(text), .. } => *text = mask_literals(text),
+            JobTask::Update { update: RowUpdate::Invoke(call), .. } => Arc::make_mut(call).argument.clear(),
+            JobTask::Backtest { request, .. } => request.clear(),
+            JobTask::Rebuild { scope, .. } => scope.redact(),
+            JobTask::Verify { .. } => self.findings.remove_examples(),
+            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => {}
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The outputs of a model, and their standard names, which are the same in every format.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::ElementKind;
+
+/// One output of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputSignature {
+    /// Its name in the graph.
+    pub name: String,
+    /// The type of its elements.
+    pub kind: ElementKind,
+    /// The name of each element of a row, in order: labels, or `0`, `1`, ..
+    pub elements: Vec<String>,
+    /// The meaning of its elements.
+    pub role: OutputRole,
+    /// The first class of a binary classifier whose only element is the probability of the second.
+    pub negative_class: Option<String>,
+}
+
+/// The meaning of the elements of an output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OutputRole {
+    /// The probabilities of classes.
+    Probabilities,
+    /// The predicted class.
+    Label,
+    /// The predictions of a regressor or another non-classifier.
+    Prediction,
+    /// Anything else, such as the margins of a classifier. It has no standard name.
+    Other,
+}
+
+impl OutputSignature {
+    /// Whether its elements are amounts that contributions can add up to, unlike classes and texts.
+    pub fn is_continuous(&self) -> bool {
+        matches!(self.kind, ElementKind::F32 | ElementKind::F64) && self.role != OutputRole::Label
+    }
+
+    /// An output that has an element for each of its labels.
+    pub fn new(name: impl Into<String>, kind: ElementKind, role: OutputRole, elements: Vec<String>) -> Self {
+        OutputSignature { name: name.into(), kind, elements, role, negative_class: None }
+    }
+
+    /// The labels of its elements, after the negative class if it has one.
+    pub fn labels(&self) -> impl Iterator<Item = &str> + Clone {
+        self.negative_class.iter().chain(&self.elements).map(String::as_str)
+    }
+
+    /// The classes that it gives probabilities for; none in any other role.
+    pub fn classes(&self) -> Vec<String> {
+        self.labels().filter(|_| self.role == OutputRole::Probabilities).map(str::to_owned).collect()
+    }
+
+    /// Whether its negative class can have no score: only the standard name of probabilities offers the
+    /// complement.
+    pub fn lacks_complement(&self, outputs: &[OutputSignature]) -> bool {
+        self.negative_class.is_some() && self.standard_name(outputs).is_none()
+    }
+
+    /// Whether its elements have no names but their positions.
+    pub fn is_numbered(&self) -> bool {
+        self.labels().enumerate().all(|(at, label)| label.parse() == Ok(at))
+    }
+
+    /// The name of its role, unless another of the model's `outputs` has that role or that name.
+    pub fn standard_name(&self, outputs: &[OutputSignature]) -> Option<&'static str> {
+        let name = self.role.name();
+        let mut others = outputs.iter().filter(|other| other.name != self.name);
+        let is_taken = others.any(|other| other.role == self.role || other.name == name);
+        (self.role != OutputRole::Other && !is_taken).then_some(name)
+    }
+}
+
+impl OutputRole {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            OutputRole::Probabilities => "probabilities",
+            OutputRole::Label => "label",
+            OutputRole::Prediction => "prediction",
+            OutputRole::Other => "other",
+        }
+    }
+}
+
+impl fmt::Display for OutputRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            OutputRole::Probabilities => "the probabilities of classes",
+            OutputRole::Label => "a predicted class",
+            OutputRole::Prediction => "the prediction of a regressor",
+            OutputRole::Other => "raw values",
+        })
+    }
+}

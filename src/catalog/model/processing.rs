@@ -1,0 +1,172 @@
+//! The parts of a manifest that a deploy adds to the graph: a tokenizer, an image decoder, pooling and
+//! activations.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::manifest::{Manifest, OutputFile};
+
+/// How far the file of a version differs from the one that was uploaded, with the manifest's settings as
+/// text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rewrite {
+    /// It is the same.
+    #[default]
+    None,
+    /// An output is pooled, normalised or has an activation.
+    Outputs(String),
+    /// It tokenizes texts or decodes images, and may have such outputs too.
+    Inputs(String),
+}
+
+impl Rewrite {
+    pub(crate) fn of(manifest: &Manifest) -> Rewrite {
+        let text = manifest.text.iter().map(TextFile::settings);
+        let inputs = Vec::from_iter(text.chain(manifest.image.iter().map(ImageFile::settings)));
+        let outputs = Vec::from_iter(manifest.outputs.iter().flat_map(output_settings));
+        match (inputs.is_empty(), outputs.is_empty()) {
+            (true, true) => Rewrite::None,
+            (true, false) => Rewrite::Outputs(outputs.join(", ")),
+            (false, _) => Rewrite::Inputs([inputs, outputs].concat().join(", ")),
+        }
+    }
+
+    /// The settings, such as `max_tokens = 256, mean pooling, normalized`.
+    pub fn settings(&self) -> Option<&str> {
+        match self {
+            Rewrite::None => None,
+            Rewrite::Outputs(settings) | Rewrite::Inputs(settings) => Some(settings),
+        }
+    }
+}
+
+fn output_settings(output: &OutputFile) -> Vec<String> {
+    let settings = [
+        (output.pooling == Some(Pooling::Mean), "mean pooling"),
+        (output.pooling == Some(Pooling::First), "first token"),
+        (output.normalize, "normalized"),
+        (output.activation == Some(Activation::Softmax), "softmax"),
+        (output.activation == Some(Activation::Sigmoid), "sigmoid"),
+    ];
+    settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text.to_owned()).collect()
+}
+
+impl TextFile {
+    fn settings(&self) -> String {
+        match self.prefix.as_str() {
+            "" => format!("max_tokens = {}", self.max_tokens),
+            prefix => format!("max_tokens = {}, prefix = \"{prefix:.64}\"", self.max_tokens),
+        }
+    }
+}
+
+impl ImageFile {
+    fn settings(&self) -> String {
+        let ImageFile { size, crop, crop_rounding, interpolation, mean, std, .. } = self;
+        let rounding = if *crop_rounding == CropRounding::Down { " (rounded down)" } else { "" };
+        let crop = crop.map(|crop| format!(", crop = {crop}{rounding}")).unwrap_or_default();
+        let filter = if *interpolation == Interpolation::Bicubic { "bicubic" } else { "bilinear" };
+        format!("size = {size}{crop}, {filter}, mean = {mean:?}, std = {std:?}")
+    }
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Extent::Side(side) => write!(f, "{side}"),
+            Extent::Sides(sides) => write!(f, "{sides:?}"),
+        }
+    }
+}
+
+/// The section `[text]`: a tokenizer fills the graph's inputs `input_ids`, `attention_mask` and
+/// `token_type_ids`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TextFile {
+    /// A `tokenizer.json`, beside the manifest.
+    pub tokenizer: String,
+    /// One feature, or two for a model that reads pairs.
+    pub features: Vec<String>,
+    /// The most tokens of a row, with the special ones. Longer texts are cut.
+    pub max_tokens: usize,
+    /// Precedes the first feature's text.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub prefix: String,
+}
+
+/// The section `[image]`: a decoder fills the graph's input of pixels.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImageFile {
+    /// The feature with the bytes of a JPEG or PNG file.
+    pub feature: String,
+    /// The size after resizing. One number is the shorter side.
+    pub size: Extent,
+    /// The size of the central crop. One number is both sides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crop: Option<Extent>,
+    /// The rounding of the crop's offset.
+    #[serde(default)]
+    pub crop_rounding: CropRounding,
+    /// The filter for resizing.
+    #[serde(default)]
+    pub interpolation: Interpolation,
+    /// Subtracted from red, green and blue, which are scaled to 0..1.
+    pub mean: [f64; 3],
+    /// Divides each of them afterwards.
+    pub std: [f64; 3],
+}
+
+/// A size in pixels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a number of pixels, or [height, width]")]
+pub enum Extent {
+    /// One number.
+    Side(usize),
+    /// The height and the width.
+    Sides([usize; 2]),
+}
+
+/// The rounding of half an odd margin.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CropRounding {
+    /// To the even number, as in torchvision and timm.
+    #[default]
+    HalfEven,
+    /// Down, as in transformers.
+    Down,
+}
+
+/// An antialiasing filter of Pillow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Interpolation {
+    /// Linear in each direction.
+    #[default]
+    Bilinear,
+    /// Cubic in each direction.
+    Bicubic,
+}
+
+/// The reduction of the tokens' vectors to one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Pooling {
+    /// Their mean.
+    Mean,
+    /// That of the first token.
+    First,
+}
+
+/// The function from logits to probabilities.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Activation {
+    /// The classes exclude each other.
+    Softmax,
+    /// Each class has a probability of its own.
+    Sigmoid,
+}

@@ -1,0 +1,56 @@
+//! Tests the reference of files: every example parses, and together they show every valid key.
+
+use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+use embergrid_types::Result;
+
+use crate::model::manifest::Manifest;
+
+const PAGE: &str = include_str!("../../docs/reference/files.md");
+
+/// The examples that begin with this comment.
+fn examples(of: &str) -> Vec<&'static str> {
+    PAGE.split("```")
+        .filter_map(|block| block.strip_prefix("toml\n"))
+        .filter(|text| text.starts_with(&format!("# {of}")))
+        .collect()
+}
+
+/// The valid keys of each table of an example, taken from the error for an unknown key.
+fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
+    const UNKNOWN: &str = "zzzz = 0";
+    let tables = text.match_indices("{ ").map(|(at, _)| (at + 2, format!("{UNKNOWN}, ")));
+    let headers = text
+        .match_indices("\n[")
+        .map(|(at, _)| (at + 1 + text[at + 1..].find('\n').unwrap(), format!("\n{UNKNOWN}")));
+    let mut keys = Vec::new();
+    for (at, unknown) in tables.chain(headers).chain([(0, format!("{UNKNOWN}\n"))]) {
+        let refused = read(&format!("{}{unknown}{}", &text[..at], &text[at..])).map_err(|error| error.hint);
+        let Err(Some(hint)) = refused else { continue };
+        keys.extend(hint.split('`').skip(1).step_by(2).map(str::to_owned));
+    }
+    keys
+}
+
+#[test]
+fn reference_of_files() {
+    let schema = |text: &str| MapSpec::parse_file("", text).map(drop);
+    let manifest = |text: &str| Manifest::parse("", text).map(drop);
+    let binding = |text: &str| BindingFile::parse("", text).map(drop);
+    for (of, read) in
+        [("schema", schema as fn(&str) -> Result<()>), ("manifest", manifest), ("binding", binding)]
+    {
+        let examples = examples(of);
+        for text in &examples {
+            read(text).unwrap_or_else(|error| panic!("the example of a {of}: {error}"));
+        }
+        let keys: Vec<_> = examples.iter().flat_map(|text| keys(text, read)).collect();
+        let text = examples.concat();
+        assert!(keys.len() > 5, "{of}: {keys:?}");
+        for key in keys {
+            let is_shown = [format!("{key} = "), format!("[{key}]"), format!(".{key}]]")]
+                .iter()
+                .any(|shown| text.contains(shown));
+            assert!(is_shown, "the example of a {of} lacks `{key}`");
+        }
+    }
+}
