@@ -12,9 +12,10 @@ use embergrid_api::{
     admin,
     resource::{Applied, Outcome, Source},
 };
+use embergrid_row_files::unreadable;
 use embergrid_types::{Error, MAX_DOCUMENT_BYTES};
 
-use crate::{command_env::CommandEnv, failure::Result, output::Output, rows::unreadable};
+use crate::{command_env::CommandEnv, failure::Result, output::Output};
 
 /// Create or update maps, users and other resources from files, atomically.
 ///

@@ -7,9 +7,10 @@ use std::{
 };
 
 use embergrid_client::{Client, Map, Tls, TokenSource};
+use embergrid_row_files::unreadable;
 use embergrid_types::Error;
 
-use super::{failure::Result, output::Output, rows::unreadable, token, trust};
+use super::{failure::Result, output::Output, token, trust};
 use crate::config::is_loopback;
 
 /// The environment passed to every command.

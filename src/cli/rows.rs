@@ -1,9 +1,10 @@
-//! Row files on the command line: options, stdin and pipes. The readers and writers are those of the service.
+//! Row files on the command line: options, stdin and pipes. The readers and writers are in
+//! [`embergrid_row_files`].
 
 use std::{fmt::Write as _, fs, path::Path};
 
 use clap::{Args, ValueEnum};
-pub(super) use embergrid_service::row_files::*;
+use embergrid_row_files::{Dialect, Format};
 use embergrid_types::{Result, TimeUnit};
 
 use crate::shell::quoted;

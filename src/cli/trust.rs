@@ -3,9 +3,8 @@
 use std::{ffi::OsString, fs, path::Path};
 
 use embergrid_client::Tls;
+use embergrid_row_files::unreadable;
 use embergrid_types::{Error, Result, check_local_path};
-
-use super::rows::unreadable;
 
 const CERTIFICATE: &str = "EMBERGRID_CLIENT_CERT";
 const KEY: &str = "EMBERGRID_CLIENT_KEY";

@@ -23,6 +23,7 @@ mod inflate;
 mod receive;
 #[cfg(test)]
 mod reference;
+mod reference_file;
 mod send;
 mod startup;
 mod tls;

@@ -12,7 +12,7 @@
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
 //! | administration | [`Service::call`], [`Service::backup`], [`Service::restore`] |
 //! | sources and sinks | [`connectors`] |
-//! | rows in messages and files | [`rows`], [`sql_messages`], [`row_json`], [`row_files`] |
+//! | rows in messages | [`rows`], [`sql_messages`], [`row_json`] |
 //!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one
 //! hop.
@@ -57,7 +57,6 @@ mod rates;
 mod replication;
 
 mod revision_sweep;
-pub mod row_files;
 pub mod row_json;
 pub mod rows;
 mod sample;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use embergrid_base::row::Writer;
 use embergrid_client::{Map, Put};
+use embergrid_row_files::{Dialect, Format, Shape};
 use embergrid_types::{Error, Key};
 
 use super::{
@@ -13,11 +14,7 @@ use super::{
     load::Load,
     measure,
 };
-use crate::{
-    command_env::CommandEnv,
-    failure::Result,
-    rows::{self, Dialect, Format, Shape},
-};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Benchmark scored writes with rows from a file. Every row is scored before it is acknowledged, even if the
 /// map already has it.
@@ -64,7 +61,7 @@ impl Score {
             writable: Vec::new(),
             dialect: Dialect::default(),
         };
-        let lines = rows::read_path(&self.rows, Format::of(&self.rows)?, &shape)?;
+        let lines = embergrid_row_files::read_path(&self.rows, Format::of(&self.rows)?, &shape)?;
         let rows = lines.map(|line| line.map(|line| (line.key, Bytes::from(line.row))).map_err(Error::from));
         let rows: Vec<_> = rows.collect::<embergrid_types::Result<_>>()?;
         if rows.is_empty() {

@@ -8,14 +8,12 @@ use std::{
 
 use embergrid_api::resource::binding::BindingFile;
 use embergrid_base::row::Kind;
+use embergrid_row_files::{Cell, Dialect, Format, Records, csv_line, unreadable, unwritable};
 use embergrid_types::{Error, Result};
 use tempfile::NamedTempFile;
 
 use super::{existing::Document, files::Sketch, pretrained::TOKENIZER, sections::carry_over, trial::Outcome};
-use crate::{
-    rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
-    shell::quoted,
-};
+use crate::{rows::dialect_options, shell::quoted};
 
 /// The alias that `init` gives to each new version.
 pub(super) const ALIAS: &str = "champion";

@@ -3,9 +3,8 @@
 
 use std::io::Read;
 
+use embergrid_row_files::{Dialect, Records, WORDS};
 use embergrid_types::{Error, Result};
-
-use crate::rows::{Dialect, Records, WORDS};
 
 /// Counts of the cell formats in one column.
 #[derive(Default)]

@@ -4,11 +4,12 @@ use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
 use embergrid_base::row::{Column, Kind, Observed, Schema, schema_file::check_column, special_float};
 use embergrid_catalog::ElementKind;
+use embergrid_row_files::{Cells, Dialect, Records, VERSION, civil, unreadable};
 use embergrid_types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest};
 use serde_json::Value;
 
 use super::survey;
-use crate::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
+use crate::rows::is_stream;
 
 /// The profile of a CSV file.
 #[derive(Debug)]

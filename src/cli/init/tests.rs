@@ -4,10 +4,11 @@ use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
 use embergrid_base::row::{Column, Kind, Schema};
 use embergrid_catalog::{ElementKind, Manifest, OutputRole, OutputSignature};
 use embergrid_engine::{DType, Dim, Port};
+use embergrid_row_files::Dialect;
 use embergrid_types::{KeyKind, SchemaId};
 
 use super::{features::Found, scores::Score, table::Key, *};
-use crate::rows::{Dialect, dialect_options};
+use crate::rows::dialect_options;
 
 const ROWS: &str = "\u{feff}id,a,flag,Mean Size,when,note,target\r\n\
     1,1.5,true,10,2024-01-01T00:00:00Z,x,0\r\n\

@@ -8,12 +8,10 @@ use embergrid_base::{
     row::{Column, RowRef, Writer, scalar_to_json},
 };
 use embergrid_catalog::{Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature};
-use embergrid_core::{
-    binding,
-    binding::{Compiled, OutputPlan, Scores},
-};
+use embergrid_core::binding::{self, Compiled, OutputPlan, Scores};
 use embergrid_engine::Model;
 use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
+use embergrid_row_files::{Format, Line, Parsed, Shape, WORDS, unreadable};
 use embergrid_types::{Digest, Error, NodeId, Result};
 
 use super::{
@@ -23,7 +21,6 @@ use super::{
 use crate::{
     expect::{self, Comparison, Report},
     figures::count,
-    rows::{self, Format, Line, Parsed, Shape, WORDS, unreadable},
 };
 
 /// The number of rows per batch.
@@ -160,7 +157,8 @@ impl Trial {
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         let max_rows =
             if dir.sketch.pretrained.is_some() && expect.is_empty() { SLOW_ROWS } else { usize::MAX };
-        let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.take(max_rows).peekable();
+        let mut lines =
+            embergrid_row_files::read(Box::new(file), Format::Csv, &self.shape)?.take(max_rows).peekable();
         let mut not_numbers = 0;
         let mut refused = Refused::default();
         while lines.peek().is_some() {

@@ -7,8 +7,9 @@ use std::{
 
 use clap::Args;
 use embergrid_base::row::CREATED;
-use embergrid_client::{Cause, Row, Rows, Unscored};
-use embergrid_types::{Error, visible};
+use embergrid_client::{Cause, Description, Row, Rows, Unscored};
+use embergrid_row_files::{ExportedMap, Exporter, Format, unwritable};
+use embergrid_types::{Error, Key, visible};
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,7 +20,7 @@ use crate::{
     interrupt::Interrupt,
     output_file::{self, OutputFile},
     params::Params,
-    rows::{Exporter, Format, FormatArg, unwritable},
+    rows::FormatArg,
 };
 
 /// Write a map's rows as CSV, JSONL or Parquet that `map load` reads back, with their scores and versions.
@@ -64,7 +65,7 @@ impl Export {
         }
         let predicate = self.params.sql(self.predicate.as_deref().unwrap_or_default())?;
         let map = env.map(&self.map).await?;
-        let exporter = Exporter::new(&map.description(), format)?;
+        let exporter = Exporter::new(exported_map(&map.description())?, format)?;
         let rows = map.query(predicate, None).await?;
         if is_stdout {
             write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(env);
@@ -138,6 +139,22 @@ impl Summary {
     }
 }
 
+/// Describes a map for the [`Exporter`]. Fails for a plain map.
+fn exported_map(map: &Description) -> Result<ExportedMap> {
+    Ok(ExportedMap {
+        schema: map.require_schema()?.clone(),
+        key_name: map.key_name.clone(),
+        key_kind: map.key_kind,
+        bindings: map.scoring_bindings().map(|binding| binding.name.clone()).collect(),
+    })
+}
+
+/// Adds a row to the export, and returns the bytes to write.
+fn encode_row(exporter: &mut Exporter, key: &Key, row: &Row) -> Result<Vec<u8>> {
+    let model_of = |binding: &str| row.lineage.iter().find(|from| from.binding.name == binding)?.model();
+    Ok(exporter.push(key, row.columns()?, row.version, &model_of)?)
+}
+
 async fn write(
     mut rows: Rows,
     mut exporter: Exporter,
@@ -160,12 +177,12 @@ async fn write(
         written.add(&row);
         match created(&row) {
             Some(created) => events.push((created, key, row)),
-            None => emit(exporter.push(&key, &row)?)?,
+            None => emit(encode_row(&mut exporter, &key, &row)?)?,
         }
     }
     events.sort_by_key(|(created, ..)| *created);
     for (_, key, row) in events {
-        emit(exporter.push(&key, &row)?)?;
+        emit(encode_row(&mut exporter, &key, &row)?)?;
     }
     emit(exporter.finish()?)?;
     out.flush()?;

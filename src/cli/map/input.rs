@@ -5,9 +5,10 @@ use std::{io, path::PathBuf};
 use clap::Args;
 use embergrid_base::row::{Patcher, Writer};
 use embergrid_client::{Description, LoadPlan};
+use embergrid_row_files::{Format, Lines, Shape};
 use embergrid_types::{Error, Result};
 
-use crate::rows::{self, DialectArgs, Format, FormatArg, Lines, Shape, choose_format};
+use crate::rows::{self, DialectArgs, FormatArg, choose_format};
 
 /// An input file and its parsing options.
 #[derive(Debug, Args)]
@@ -36,16 +37,18 @@ impl Input {
         let format = self.format()?;
         if !plan.mode().takes_patches() {
             return match rows::is_stdin(file) {
-                true => rows::read(Box::new(io::stdin()), format, &shape),
-                false => rows::read_path(file, format, &shape),
+                true => embergrid_row_files::read(Box::new(io::stdin()), format, &shape),
+                false => embergrid_row_files::read_path(file, format, &shape),
             };
         }
         let patcher = Patcher::new(shape.schema.clone())?;
         let affinity = shape.schema.affinity();
         let shape = Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..shape };
         match rows::is_stdin(file) {
-            true => rows::read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity),
-            false => rows::read_patches_path(file, format, &shape, patcher, affinity),
+            true => {
+                embergrid_row_files::read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity)
+            }
+            false => embergrid_row_files::read_patches_path(file, format, &shape, patcher, affinity),
         }
     }
 

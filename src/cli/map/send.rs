@@ -5,6 +5,7 @@ use embergrid_client::{
     Class, Description, Error, LoadAnswer, LoadInput, LoadOptions, LoadPlan, LoadReport, LoadValue, Loader,
     Map, Patch, Result, RowOutcome,
 };
+use embergrid_row_files::{Line, Lines, OrderCheck, Parsed};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -14,7 +15,7 @@ use crate::{
     figures::{count, counted},
     interrupt::Interrupt,
     output::Output,
-    rows::{self, Line, Lines, OrderCheck, Parsed},
+    rows,
 };
 
 /// The maximum number of lines that are sent together.

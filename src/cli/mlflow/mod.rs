@@ -9,10 +9,11 @@ use std::path::Path;
 use embergrid_catalog::Manifest;
 use embergrid_engine::{Contents, Limits, file_within, golden::read_file, read_model};
 use embergrid_node::scoring::kind_of;
+use embergrid_row_files::unreadable;
 use embergrid_types::{Error, Result};
 
 use self::descriptor::Descriptor;
-use crate::{model::MANIFEST, rows::unreadable};
+use crate::model::MANIFEST;
 
 const DESCRIPTOR: &str = "MLmodel";
 const MAX_DESCRIPTOR_BYTES: usize = 1 << 20;

@@ -10,9 +10,10 @@ use embergrid_api::resource::Json;
 use embergrid_catalog::Manifest;
 use embergrid_client::{Client, Deployment};
 use embergrid_engine::{Format, Limits};
+use embergrid_row_files::unreadable;
 use embergrid_types::{Class, Error, Result};
 
-use crate::{command_env::read_text, mlflow::MlflowModel, rows::unreadable};
+use crate::{command_env::read_text, mlflow::MlflowModel};
 
 /// The manifest's name within a version's directory.
 pub(crate) const MANIFEST: &str = "manifest.toml";

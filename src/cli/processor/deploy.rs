@@ -4,9 +4,10 @@ use std::{fs::File, io::Read, path::PathBuf};
 
 use clap::Args;
 use embergrid_api::resource::processor::MAX_MODULE_BYTES;
+use embergrid_row_files::unreadable;
 use serde_json::json;
 
-use crate::{command_env::CommandEnv, failure::Result, rows::unreadable};
+use crate::{command_env::CommandEnv, failure::Result};
 
 /// Deploy a WebAssembly module as the next version of a processor. Calls that name no version or alias run it
 /// from now on.

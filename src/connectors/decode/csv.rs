@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use embergrid_base::row::{Kind, Scalar};
-use embergrid_service::row_files::{Dialect, Record, RecordParser, Records, VERSION};
+use embergrid_row_files::{Dialect, Record, RecordParser, Records, VERSION};
 use embergrid_types::Result;
 
 use super::{Field, Fields, Input, Mapping, Step};

@@ -1,11 +1,8 @@
 use std::io::Cursor;
 
-use embergrid_base::{
-    row,
-    row::{RowRef, Writer},
-};
+use embergrid_base::row::{self, RowRef, Writer};
 use embergrid_core::partition::RecordOp;
-use embergrid_service::row_files::{self, Dialect, Format, Shape};
+use embergrid_row_files::{Dialect, Format, Shape};
 use embergrid_types::{Key, KeyRef, Timestamp};
 use prost::Message as _;
 use prost_reflect::prost_types::{
@@ -77,10 +74,12 @@ fn assert_alike(format: Format, header: &str, records: &[String], valid: usize) 
     decoder.read_header("f.csv", header.as_bytes()).unwrap();
     for (at, record) in records.iter().enumerate() {
         let file = Box::new(Cursor::new(format!("{header}\n{record}\n")));
-        let loaded = row_files::read(file, format, &shape).unwrap().next().unwrap().ok().map(|line| {
-            let key = row::with_affinity(line.key, RowRef::new(&shape.schema, &line.row).unwrap()).unwrap();
-            (key, RecordOp::Put(line.row.into()))
-        });
+        let loaded =
+            embergrid_row_files::read(file, format, &shape).unwrap().next().unwrap().ok().map(|line| {
+                let key =
+                    row::with_affinity(line.key, RowRef::new(&shape.schema, &line.row).unwrap()).unwrap();
+                (key, RecordOp::Put(line.row.into()))
+            });
         let decoded = decoder.decode(&metadata(b""), record.as_bytes()).ok().flatten();
         assert_eq!(decoded.map(|decoded| (decoded.key, decoded.op)), loaded, "{record}");
         assert_eq!(loaded.is_some(), at < valid, "{record}");

@@ -1,7 +1,7 @@
 //! Splits the bytes of a file into records. The result does not depend on how the bytes arrive.
 
 use bytes::Bytes;
-use embergrid_service::row_files::{Dialect, Records};
+use embergrid_row_files::{Dialect, Records};
 use embergrid_types::Offset;
 
 use crate::decode::MAX_RECORD_BYTES;

@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt};
 
 use embergrid_api::resource::connection::KafkaConnection;
 use embergrid_net::http_client::{Http, escape};
-use embergrid_service::row_files::logical::uuid_text;
+use embergrid_row_files::logical::uuid_text;
 use embergrid_types::{Error, Result};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 //! # Source
 //! Each row is a record, whose offset is its number from 1. Only the columns that the map needs are fetched,
 //! by ranged reads, and a restart skips the row groups before its position.
-//! [`embergrid_service::row_files::parquet`] lists the types. A row that does not fit the map is a dead
+//! [`embergrid_row_files::parquet`] lists the types. A row that does not fit the map is a dead
 //! letter; a file that is corrupt or lacks a required column is an error.
 //!
 //! A source that merges by time first checks the order of a file, and if necessary sorts it into a temporary
@@ -36,7 +36,7 @@ mod target;
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+use embergrid_row_files::parquet::{Footer, RandomAccess};
 use embergrid_types::Result;
 use tokio::runtime::Handle;
 

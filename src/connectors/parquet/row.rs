@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use embergrid_base::row::{Scalar, SortKey, scalar_to_json};
-use embergrid_service::row_files::parquet::{Batch, Footer, Place, Value};
+use embergrid_row_files::parquet::{Batch, Footer, Place, Value};
 use embergrid_types::{Error, Result, nearest};
 
 use super::OP;

@@ -3,7 +3,7 @@
 use std::io;
 
 use embergrid_base::row::{EventOrder, SortKey};
-use embergrid_service::row_files::{
+use embergrid_row_files::{
     EventSorter, OrderCheck,
     parquet::{Batch, Footer, Reader},
 };

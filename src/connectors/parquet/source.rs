@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use embergrid_service::row_files::parquet::{Batch, Footer, Reader};
+use embergrid_row_files::parquet::{Batch, Footer, Reader};
 use embergrid_types::{Error, Offset, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use embergrid_base::row::{Scalar, VectorRef};
-use embergrid_service::row_files::parquet::Value;
+use embergrid_row_files::parquet::Value;
 use embergrid_types::{Error, Result, Timestamp};
 use tempfile::SpooledTempFile;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

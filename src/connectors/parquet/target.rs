@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use embergrid_api::resource::sink::SinkSpec;
 use embergrid_base::row::{Kind, RowRef, Scalar, Schema};
 use embergrid_catalog::{Checkpoint, Pattern};
-use embergrid_service::row_files::parquet::Writer;
+use embergrid_row_files::parquet::Writer;
 use embergrid_types::{Error, KeyRef, Result};
 use futures_util::future::BoxFuture;
 

@@ -5,10 +5,12 @@ use embergrid_client::wire::{
     v1::{self, deploy_request::Part},
 };
 use embergrid_node::runtime::{IncomingFiles, Package};
-use embergrid_service::{Caller, Service, row_files::take_reference, rows};
+use embergrid_service::{Caller, Service, rows};
 use embergrid_types::{Error, Result};
 use futures_util::FutureExt;
 use tonic::Streaming;
+
+use crate::reference_file::take_reference;
 
 /// Deploys the model whose head and files arrive in `parts`.
 pub(super) async fn answer(

@@ -6,7 +6,6 @@ use axum::{http::header::CONTENT_TYPE, response::Response};
 use bytes::Bytes;
 use embergrid_api::resource::model::Training;
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
-use embergrid_service::row_files::take_reference;
 use embergrid_types::{Error, Result, check_name};
 use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
@@ -14,6 +13,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{body::Binary, call::Call, encode::respond, parameter, route::Need};
+use crate::reference_file::take_reference;
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use embergrid_service::row_files::parquet::{Footer, RandomAccess};
+use embergrid_row_files::parquet::{Footer, RandomAccess};
 use embergrid_types::Result;
 use prost::bytes::Bytes;
 

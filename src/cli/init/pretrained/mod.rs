@@ -14,12 +14,13 @@ use embergrid_base::row::Kind;
 use embergrid_catalog::{Activation, ImageFile, Manifest, ModelKind, OutputFile, TextFile};
 use embergrid_engine::{Contents, Dim, Format, Limits, Port};
 use embergrid_node::scoring::rewrite;
+use embergrid_row_files::unreadable;
 use embergrid_types::{Error, Result};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::table::Table;
-use crate::{command_env::read_text, output_file::parent_of, rows::unreadable};
+use crate::{command_env::read_text, output_file::parent_of};
 
 /// The tokenizer's file, here and in the version's directory.
 pub(super) const TOKENIZER: &str = "tokenizer.json";

@@ -5,6 +5,7 @@ use embergrid_base::row::{Kind, Scalar};
 use embergrid_catalog::NullPolicy;
 use embergrid_engine::{Data, Tensor};
 use embergrid_node::scoring::{find_feature, tensor_shape};
+use embergrid_row_files::{Cells, Record};
 use embergrid_types::{Error, Result};
 use serde_json::{Map, Value};
 
@@ -12,7 +13,6 @@ use super::{
     Batch,
     plan::{Feature, Input, Plan},
 };
-use crate::rows::{Cells, Record};
 
 /// Collects rows into tensors.
 #[derive(Debug)]

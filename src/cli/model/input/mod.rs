@@ -12,13 +12,13 @@ use std::{
 
 use embergrid_base::row::{Kind, parse_json};
 use embergrid_engine::Tensor;
+use embergrid_row_files::{Dialect, Format, Records, unreadable};
 use embergrid_types::{Error, Result};
 use gather::Gathering;
 use plan::Plan;
 use serde_json::{Map, Value};
 
 use super::local::Local;
-use crate::rows::{Dialect, Format, Records, unreadable};
 
 /// Rows that are run together.
 const ROWS: usize = 256;

@@ -2,7 +2,7 @@
 //! stand for.
 
 use embergrid_base::row::Scalar;
-use embergrid_service::row_files::logical::{decimal_text, uuid_text};
+use embergrid_row_files::logical::{decimal_text, uuid_text};
 use embergrid_types::Timestamp;
 
 use super::{Datum, EXACT_BELOW};

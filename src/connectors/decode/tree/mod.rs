@@ -7,7 +7,7 @@ mod logical;
 use std::borrow::Cow;
 
 use embergrid_base::row::{Kind, Scalar, parse_lossless, scalar_to_json};
-use embergrid_service::row_files::logical::time_text;
+use embergrid_row_files::logical::time_text;
 use embergrid_types::{Error, Result};
 use serde_json::Value;
 

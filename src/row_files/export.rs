@@ -7,9 +7,8 @@
 use std::{iter, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use embergrid_base::row::{Column, Kind, Scalar, Schema};
-use embergrid_client::{Description, Row};
-use embergrid_types::{Error, Key, Result};
+use embergrid_base::row::{Column, Kind, RowRef, Scalar, Schema};
+use embergrid_types::{Error, Key, KeyKind, Result, RowVersion};
 use serde::Serialize;
 
 use super::{Cell, Format, csv_line, parquet};
@@ -23,6 +22,18 @@ const MODEL: &str = "__model.";
 const UNSCORED: &str = "__unscored.";
 /// The prefix of an affinity that is encoded as base64.
 const BASE64: &str = "base64:";
+
+/// The properties of a map that determine the columns of its export.
+pub struct ExportedMap {
+    /// The map's schema when the export begins.
+    pub schema: Arc<Schema>,
+    /// The name of the key column, if the map declares one.
+    pub key_name: Option<String>,
+    /// The type of the keys, if the map declares one.
+    pub key_kind: Option<KeyKind>,
+    /// The names of the bindings that have a model.
+    pub bindings: Vec<String>,
+}
 
 /// Encodes the rows of one map as a file. The caller writes the returned bytes in order.
 pub struct Exporter {
@@ -39,12 +50,11 @@ enum Encoder {
 }
 
 impl Exporter {
-    /// Fails for a plain map.
-    pub fn new(map: &Description, format: Format) -> Result<Self> {
-        let schema = map.require_schema()?.clone();
-        let bindings: Vec<String> = map.scoring_bindings().map(|binding| binding.name.clone()).collect();
+    /// Begins the export of a map.
+    pub fn new(map: ExportedMap, format: Format) -> Result<Self> {
+        let ExportedMap { schema, key_name, key_kind, bindings } = map;
         let models: Vec<String> = bindings.iter().map(|name| format!("{MODEL}{name}")).collect();
-        let key = (map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind));
+        let key = (key_name.as_deref().unwrap_or("__key"), Kind::of_key(key_kind));
         let mut columns = vec![key, (AFFINITY, Kind::Str)];
         columns.extend(exported(&schema).map(|column| (column.name.as_str(), column.kind)));
         columns.push((VERSION, Kind::I64));
@@ -68,16 +78,22 @@ impl Exporter {
 
     /// Adds a row. Returns its line, in which floats are the shortest decimals that read back as the same
     /// bits; for Parquet, the row group that it completes, if any.
-    pub fn push(&mut self, key: &Key, row: &Row) -> Result<Vec<u8>> {
-        let stored = row.columns()?;
+    ///
+    /// `model_of` is given the name of a binding, and returns the model that has scored this row for it.
+    pub fn push(
+        &mut self,
+        key: &Key,
+        stored: RowRef<'_>,
+        version: RowVersion,
+        model_of: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Vec<u8>> {
         let affinity = key.affinity().map(affinity_text);
-        let model = |name: &String| row.lineage.iter().find(|from| from.binding.name == *name)?.model();
-        let models: Vec<Option<String>> = self.bindings.iter().map(model).collect();
+        let models: Vec<Option<String>> = self.bindings.iter().map(|binding| model_of(binding)).collect();
         let mut values = vec![affinity.as_deref().map_or(Scalar::Null, Scalar::Str)];
         // Looked up by name: the schema may gain columns during the export.
         let indices = exported(&self.schema).map(|column| stored.schema().column(&column.name));
         values.extend(indices.map(|at| at.map_or(Scalar::Null, |at| stored.value(at))));
-        values.push(Scalar::I64(row.version.0.cast_signed()));
+        values.push(Scalar::I64(version.0.cast_signed()));
         values.extend(models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str)));
         let texts = iter::once_with(|| json(&key.payload())).chain(values.iter().map(json));
         match &mut self.encoder {

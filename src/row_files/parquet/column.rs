@@ -10,7 +10,7 @@ use embergrid_base::row::{Kind, Scalar, VectorRef, rounds_integer};
 use embergrid_types::Timestamp;
 
 use super::{corrupt, external, field::Logical, pages::Pages, path::Entry};
-use crate::row_files::logical::{decimal_text, time_text, uuid_text};
+use crate::logical::{decimal_text, time_text, uuid_text};
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -12,13 +12,13 @@ use embergrid_base::{
 use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
 
 use super::{Batch, Footer, Reader, Value, reader::LocalFile};
-use crate::row_files::{Cells, Line, Parsed, Shape, csv::Plan, export, needs_seek};
+use crate::{Cells, Line, Parsed, Shape, csv::Plan, export, needs_seek};
 
 /// The prefix of the columns in which pandas stores an unnamed index.
 const PANDAS_INDEX: &str = "__index_level_";
 
 /// The rows of a file, numbered from 1.
-pub(in crate::row_files) struct Lines {
+pub(crate) struct Lines {
     /// `None` after the end or an error.
     reader: Option<Reader>,
     /// The current batch, and its remaining rows.
@@ -36,7 +36,7 @@ struct Packer {
 }
 
 impl Lines {
-    pub(in crate::row_files) fn new(file: File, shape: &Shape) -> Result<Self> {
+    pub(crate) fn new(file: File, shape: &Shape) -> Result<Self> {
         let size = file.metadata().ok().filter(|file| file.is_file()).ok_or_else(needs_seek)?.len();
         let footer = Footer::read(Arc::new(LocalFile { file: file.into(), size }))?;
         let is_ignored = |name: &str| {
@@ -62,7 +62,7 @@ impl Lines {
     }
 
     /// The columns that the file has, by index.
-    pub(in crate::row_files) fn columns(&self) -> Vec<usize> {
+    pub(crate) fn columns(&self) -> Vec<usize> {
         self.packer.plan.columns()
     }
 }

@@ -1,13 +1,12 @@
 //! Files of features, such as a model's training data: rows without keys, whose other columns are ignored.
 
-use std::{collections::BTreeMap, io::Cursor, ops::Range, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io::Cursor, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use embergrid_base::row::{
     Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, text::set_text,
 };
-use embergrid_node::runtime::{ReferenceFile, RowFile};
-use embergrid_types::{Error, Result, SchemaId, Timestamp, nearest, shown_name};
+use embergrid_types::{Error, Result, SchemaId, Timestamp, nearest};
 use serde_json::value::RawValue;
 
 use super::{
@@ -20,31 +19,27 @@ type Take<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<()>;
 /// Sets a column of a row from a cell of the file.
 type Set = fn(&mut Builder<'_>, usize, Value<'_>) -> Result<()>;
 
-/// Takes the file of reference rows out of the files of a deploy. Its extension gives the format.
-pub fn take_reference(
-    files: &mut BTreeMap<String, Bytes>,
-    path: &str,
-    is_optional: bool,
-) -> Result<ReferenceFile> {
-    let lacking = || Error::invalid(format!("the upload lacks the reference `{}`", shown_name(path)));
-    let content = files.remove(path).ok_or_else(lacking)?;
-    let format = Format::of(Path::new(path))
-        .map_err(|error| error.hint("a reference is a .csv, .jsonl or .parquet file"))?;
-    Ok(ReferenceFile { rows: Arc::new(FeatureFile { format, content }), is_optional })
-}
-
+/// A file of features, held in memory.
 #[derive(Clone, Debug)]
-struct FeatureFile {
+pub struct FeatureFile {
     format: Format,
     content: Bytes,
 }
 
-impl RowFile for FeatureFile {
-    fn read(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
+impl FeatureFile {
+    /// Wraps the content of a file, without parsing it yet.
+    pub fn new(format: Format, content: Bytes) -> Self {
+        FeatureFile { format, content }
+    }
+
+    /// Packs each row by `schema`, and passes it to `take`. Other columns of the file are ignored.
+    pub fn read_rows(&self, schema: &Schema, take: Take<'_>) -> Result<()> {
         self.read_with(schema, set, take)
     }
 
-    fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
+    /// The length of the lists in each of these columns, which must be distinct; none for a column without a
+    /// list.
+    pub fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
         let of_lens = columns.iter().map(|name| Column::new(*name, Kind::I64).nullable());
         let schema = Schema::new(SchemaId(0), of_lens.collect())?;
         let mut lens = vec![None; columns.len()];

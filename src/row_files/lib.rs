@@ -1,4 +1,10 @@
 //! Rows in files: CSV, JSONL and Parquet, read incrementally and packed by a map's schema.
+//!
+//! - [`read`] and [`read_path`] yield the rows of a file for a map, and [`read_patches`] its updates.
+//! - [`Exporter`] writes the rows of a map as a file that they read back.
+//! - [`FeatureFile`] reads rows without keys, such as a model's training data.
+//! - [`EventSorter`] puts the rows of a file into the order of their events.
+//! - [`Records`] and [`parquet`] read the formats themselves, without a schema.
 
 mod bounded;
 mod csv;
@@ -21,11 +27,13 @@ use std::{
 };
 
 pub use dialect::{Cells, Dialect, WORDS, civil};
-use embergrid_base::load::Fault;
-use embergrid_base::row::{Builder, Schema, Writer};
+use embergrid_base::{
+    load::Fault,
+    row::{Builder, Schema, Writer},
+};
 use embergrid_types::{Error, Key, KeyKind, Result};
-pub use export::{Exporter, VERSION};
-pub use features::take_reference;
+pub use export::{ExportedMap, Exporter, VERSION};
+pub use features::FeatureFile;
 pub use patches::{read_patches, read_patches_path};
 pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::{EventSorter, OrderCheck};
