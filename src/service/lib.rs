@@ -4,18 +4,26 @@
 //! connector) obtains a [`Caller`] from [`Service::authenticate`] and passes it to each method. The methods
 //! check the caller's grants, and write administrative calls and refusals to the audit log.
 //!
-//! | subject | entry points |
-//! |---|---|
-//! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
-//! | many rows | [`Service::batch`], [`Service::open_session`] |
-//! | scans and changes | [`Service::sql`], [`Service::query`], [`Service::count`], [`Service::subscribe`], [`Service::sample`] |
-//! | models | [`Service::predict`], [`Service::infer`], [`Service::explain`], [`Service::deploy`] |
-//! | administration | [`Service::call`], [`Service::backup`], [`Service::restore`] |
-//! | sources and sinks | [`connectors`] |
-//! | rows in messages | [`rows`], [`sql_messages`], [`row_json`] |
-//!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one
 //! hop.
+//!
+//! # Subjects
+//! `service.rs` defines [`Service`], and `start.rs` starts it with its background tasks. Each directory adds
+//! the methods of one subject. What other crates may use of it is exported at the end of this file.
+//!
+//! | directory | subject | entry points |
+//! |---|---|---|
+//! | `access` | callers, their grants, and the audit log | [`Service::authenticate`], [`Caller`] |
+//! | `pipeline` | reads and writes by key, for all protocols | [`Service::get`], [`Service::put`] |
+//! | `batch` | many reads and writes in one request | [`Service::batch`] |
+//! | `session` | the SDK's stream of reads and writes | [`Service::open_session`] |
+//! | `query` | SQL, scans, counts and samples | [`Service::sql`], [`Service::query`], [`Service::count`] |
+//! | `stream` | subscriptions and other streaming responses | [`Service::subscribe`], [`stream`] |
+//! | `models` | deploys, inference, rollouts and drift | [`Service::deploy`], [`Service::predict`] |
+//! | `admin` | resources, jobs, status, backups, connectors | [`Service::call`], [`backup`], [`connectors`] |
+//! | `peers` | calls to other nodes on behalf of a client | [`gather`] |
+//! | `flow_control` | limits, throttling and fair use of threads | [`Limits`], [`offload`] |
+//! | `encoding` | rows and requests as protobuf and JSON | [`rows`], [`row_json`], [`bounded_json`] |
 //!
 //! # Errors
 //! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with
@@ -27,65 +35,36 @@
 
 mod access;
 mod admin;
-mod audit;
-mod backfill;
-pub mod backup;
 mod batch;
-mod batch_results;
-pub mod bounded_json;
-mod busy_poll;
-mod comparison;
-pub mod connectors;
-mod drift;
+mod encoding;
 #[cfg(test)]
 mod fixtures;
-mod forget;
-pub mod gather;
-mod guards;
-mod idempotency;
-pub mod inference;
-mod job_tally;
-mod limits;
-mod memory;
-pub mod offload;
-mod operation_queue;
-mod parameters;
+mod flow_control;
+mod models;
 mod peers;
 mod pipeline;
 mod query;
-mod rates;
-mod replication;
-
-mod revision_sweep;
-pub mod row_json;
-pub mod rows;
-mod sample;
-mod scan;
 mod service;
 mod session;
-mod size;
-pub mod sql_messages;
 mod start;
-mod statements;
 pub mod stream;
-mod subscription;
-mod throttle;
-mod topology;
-mod trial;
-mod turn;
 
 pub use self::{
-    access::{Caller, CodeGrant, LoginProvider},
-    admin::{Context, Handle},
+    access::{Caller, CodeGrant, Context, Handle, LoginProvider},
+    admin::{backup, connectors},
     batch::{Batch, BatchBuilder, Element, ElementResult},
-    idempotency::IdempotencyKey,
-    limits::Limits,
-    parameters::bind_encoded,
-    pipeline::{ANSWER_BYTES, Done, WriteOptions},
-    query::{Query, RowForm, RowLookup, SqlQuery, SqlResult},
-    sample::{Sample, SampleOptions, SampledRow},
+    encoding::{bounded_json, parameters::bind_encoded, row_json, rows},
+    flow_control::{limits::Limits, offload},
+    models::inference,
+    peers::gather,
+    pipeline::{ANSWER_BYTES, Done, WriteOptions, idempotency::IdempotencyKey},
+    query::{
+        Query, RowForm, RowLookup, SqlQuery, SqlResult,
+        sample::{Sample, SampleOptions, SampledRow},
+        sql_messages,
+    },
     service::{Service, no_row},
     session::{Frames, Reserver, Session},
     start::{Background, Options},
-    subscription::Subscribe,
+    stream::subscription::Subscribe,
 };

@@ -15,14 +15,12 @@ use embergrid_node::{
 };
 use embergrid_types::{Error, Key, Result, Timestamp};
 
-use super::{
-    Limits,
+use crate::{
     access::{Access, Caller},
-    connectors::ConnectorHost,
+    admin::{connectors::ConnectorHost, status::rates::RecentTraffic},
+    flow_control::{limits::Limits, throttle::Throttle},
     pipeline::{WindowTurns, WriteOptions, read_row, write_row},
     query::{KeyScans, Scans},
-    rates::RecentTraffic,
-    throttle::Throttle,
 };
 
 /// A handle to the service of one node. Clones share all state.

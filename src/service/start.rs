@@ -8,14 +8,24 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Limits, Service,
-    access::Access,
-    audit::Audit,
-    connectors::{self, ConnectorHost},
-    guards, peers,
-    query::{KeyScans, Scans},
-    rates::RecentTraffic,
-    revision_sweep,
+    access::{
+        Access,
+        audit::{self, Audit},
+    },
+    admin::{
+        backup,
+        connectors::{self, ConnectorHost},
+        forget,
+        jobs::tally,
+        replication,
+        resources::trial,
+        status::{memory, rates::RecentTraffic},
+    },
+    flow_control::limits::Limits,
+    models::{comparison, guards, revision_sweep},
+    pipeline,
+    query::{self, KeyScans, Scans, sample, size},
+    service::Service,
 };
 
 /// The settings of a [`Service`].
@@ -76,9 +86,30 @@ impl Service {
             has_operators_certificate,
             connectors: host,
         };
-        peers::serve(&service);
+        serve_peers(&service);
         Ok((service, Background { tasks, shutdown, audit }))
     }
+}
+
+/// Answers the calls of other nodes from now on.
+fn serve_peers(Service { grid, limits, scans, traffic, audit_file, throttle, .. }: &Service) {
+    let Some(net) = grid.net() else { return };
+    pipeline::serve(grid, net, throttle);
+    query::serve(grid, net, scans);
+    size::serve(grid, net);
+    comparison::serve(grid, net);
+    forget::serve(grid, net);
+    guards::serve(grid, net);
+    tally::serve(grid, net);
+    trial::serve(grid, net);
+    backup::serve(grid, net);
+    replication::serve(grid, net);
+    revision_sweep::serve(grid, net);
+    memory::serve(grid, net);
+    sample::serve(grid, net);
+    traffic.clone().serve(net);
+    audit::serve(audit_file.clone(), net);
+    grid.answer_deploys(limits.model_bytes);
 }
 
 impl Background {

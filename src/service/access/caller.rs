@@ -8,8 +8,10 @@ use embergrid_node::budget::Tenant;
 use embergrid_types::{Class, Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use super::logins::Login;
-use crate::audit::{Audit, Record};
+use super::{
+    audit::{Audit, Record},
+    logins::Login,
+};
 
 /// The client of a stream or call, identified when it began.
 #[derive(Clone)]

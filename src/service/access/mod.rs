@@ -1,13 +1,17 @@
-//! Access control: authentication and authorization.
+//! Access control: authentication, authorization and the audit log.
 //!
 //! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything
 //!   else looks at it. The token is a local user's, or one of an OpenID Connect provider.
 //! - Each method of the service checks the grant that it needs, with [`Caller::check`].
-//! - Operations on rows are checked one by one, in the [pipeline](super::pipeline).
+//! - Operations on rows are checked one by one, in the [pipeline](crate::pipeline).
+//! - [`Service::call`] checks the grants of an administrative call, and then runs its [`Handle`].
+//! - The [`audit`] log records refusals, administrative actions and scans.
 //!
 //! A cluster without users lets every client do everything. Calls between nodes are not checked: the node
 //! that the client reached has done so.
 
+pub(crate) mod audit;
+mod call;
 mod caller;
 mod logins;
 mod oidc;
@@ -21,15 +25,17 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::caller::Act;
-pub use self::{
-    caller::Caller,
-    oidc::{CodeGrant, LoginProvider},
-};
 use self::{
+    audit::Audit,
     logins::{Login, Logins},
     oidc::Providers,
 };
-use super::{Service, audit::Audit};
+pub use self::{
+    call::{Context, Handle},
+    caller::Caller,
+    oidc::{CodeGrant, LoginProvider},
+};
+use crate::service::Service;
 
 /// The longest wait for a token to expire, since the clock may be adjusted meanwhile.
 const EXPIRY_CHECK: Duration = Duration::from_secs(60);

@@ -6,7 +6,10 @@ use embergrid_api::admin::{
 use embergrid_catalog::{Catalog, Command, MemberState};
 use embergrid_types::{Error, NodeId, Result};
 
-use crate::{Context, Handle, Service};
+use crate::{
+    access::{Context, Handle},
+    service::Service,
+};
 
 impl Handle<ResetLost> for Service {
     async fn handle(

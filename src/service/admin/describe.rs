@@ -8,7 +8,7 @@ use embergrid_client::wire::v1;
 use embergrid_core::partition::{MapView, View};
 use embergrid_types::Result;
 
-use crate::{Caller, Service};
+use crate::{access::Caller, service::Service};
 
 impl Service {
     /// The ids and schemas that a client needs to encode and decode the rows of a map.

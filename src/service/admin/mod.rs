@@ -1,32 +1,40 @@
-//! Handlers of the [administrative calls](embergrid_api::admin). Those of a subject with a module of its own
-//! are in that module.
+//! Administration: the handlers of the [administrative calls](embergrid_api::admin), and the other work of an
+//! operator.
+//!
+//! - [`resources`] applies, lists and deletes definitions, and [`describe`] tells a client how a map's rows
+//!   are encoded. [`connectors`] and [`processors`] add what sources, sinks and entry processors need.
+//! - [`jobs`] starts and controls long work on the rows of a map. [`forget`] drops the window states of
+//!   entities, and [`review`] has the calls of an analyst.
+//! - [`cluster`] changes nodes and partitions, and [`status`] reports on them. [`security`] manages access
+//!   tokens and the cluster's CA.
+//! - [`backup`] saves and restores a running cluster. Like the status, it reads the progress of
+//!   [`replication`].
+//!
+//! A call about another subject, such as [models](crate::models) or [queries](crate::query), has its handler
+//! in the module of that subject.
 
-mod call;
+pub mod backup;
 mod cluster;
+pub mod connectors;
 mod describe;
-mod erasure;
-mod jobs;
-mod models;
+pub(crate) mod forget;
+pub(crate) mod jobs;
 mod processors;
-mod rebuild;
-mod resources;
+pub(crate) mod replication;
+pub(crate) mod resources;
 mod review;
-mod rollouts;
 mod security;
-mod status;
-mod verification;
+pub(crate) mod status;
 
 use embergrid_catalog::{Catalog, supervisor::MemoryOwner};
 use embergrid_node::{budget::Tenant, runtime::definition_bytes};
 use embergrid_types::Result;
 
-pub use self::call::{Context, Handle};
-pub(crate) use self::resources::APPLY;
-use crate::Service;
+use crate::service::Service;
 
 impl Service {
     /// Refuses a change that lets the definitions outgrow their share of this node's memory.
-    fn check_footprint(&self, before: &Catalog, after: &Catalog) -> Result<()> {
+    pub(crate) fn check_footprint(&self, before: &Catalog, after: &Catalog) -> Result<()> {
         let budget = self.grid.budget();
         let held = definition_bytes(before);
         budget.report(MemoryOwner::Definitions, held);

@@ -4,7 +4,10 @@ use embergrid_api::admin::{DeployProcessor, DeployedProcessor, Done, RemoveProce
 use embergrid_catalog::Command;
 use embergrid_types::{Digest, Result, shown_name};
 
-use crate::{Context, Handle, Service, audit::detail};
+use crate::{
+    access::{Context, Handle, audit::detail},
+    service::Service,
+};
 
 impl Handle<DeployProcessor> for Service {
     async fn handle(&self, cx: &mut Context, request: DeployProcessor) -> Result<DeployedProcessor> {

@@ -9,8 +9,13 @@ use embergrid_types::{Class, Digest, Error, Key, Result, shown_name};
 use futures_util::FutureExt;
 use serde_json::json;
 
-use super::rollouts::check_stable;
-use crate::{Caller, Context, Handle, Service, WriteOptions, offload::always_offload};
+use crate::{
+    access::{Caller, Context, Handle},
+    flow_control::offload::always_offload,
+    models::rollouts::check_stable,
+    pipeline::WriteOptions,
+    service::Service,
+};
 
 /// The longest value of a label. Three of them, escaped, must fit into the text of an update.
 const MAX_VALUE_BYTES: usize = 2_048;

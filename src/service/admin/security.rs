@@ -8,7 +8,10 @@ use embergrid_api::admin::{
 };
 use embergrid_types::{Error, Result};
 
-use crate::{Context, Handle, Service};
+use crate::{
+    access::{Context, Handle},
+    service::Service,
+};
 
 impl Handle<Whoami> for Service {
     async fn handle(&self, cx: &mut Context, _: Whoami) -> Result<Identity> {

@@ -10,7 +10,8 @@ use embergrid_core::{
 };
 use embergrid_types::{CallError, Error, Now, Result, WindowKey};
 
-use super::{abridged::abridged, encoding, written::ReplyEncoder};
+use super::{abridged::abridged, written::ReplyEncoder};
+use crate::encoding::answers;
 
 /// The answer to one operation.
 #[derive(Debug)]
@@ -69,7 +70,7 @@ impl AnswerSink for EncodedReplies {
     fn push(&mut self, tag: u32, mut answer: Answer<'_>) {
         let answer = match answer {
             Answer::Forwarded(reply, _) => return self.ready.push_with(reply, &[(TAG, tag)]),
-            Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
+            Answer::Read { found, map, only_version } => answers::read(map, found, only_version),
             Answer::Written { outcome: Ok(ref mut outcome), map, has_row } => {
                 if self.needs_rows
                     && !has_row

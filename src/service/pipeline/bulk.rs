@@ -15,16 +15,12 @@ use tokio::{task::yield_now, time::sleep};
 
 use super::{
     Answer, AnswerSink, Operation, Pipeline,
+    idempotency::{IdempotencyKey, KeyedWrite},
     single::{Done, Failure, RETRY_FOR, SingleAnswer, await_some_answers, unexpected, unknown_outcome},
     turns::with_turn,
     window_keys,
 };
-use crate::{
-    access::Caller,
-    idempotency::{IdempotencyKey, KeyedWrite},
-    service::Service,
-    throttle::Permit,
-};
+use crate::{access::Caller, flow_control::throttle::Permit, service::Service};
 
 /// One operation of a bulk request.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@
 mod abridged;
 mod answer;
 mod bulk;
-mod encoding;
 mod forward;
+pub(crate) mod idempotency;
 mod local;
 mod operation;
 mod permissions;
@@ -33,6 +33,7 @@ use embergrid_core::{partition::View, worker::Primaries};
 use embergrid_node::runtime::{Grid, Queue};
 use embergrid_types::{Error, Result, SessionId};
 
+pub use self::single::{Done, WriteOptions};
 pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
     bulk::{Bulk, BulkBuilder, BulkOperation},
@@ -41,17 +42,17 @@ pub(super) use self::{
     single::{read_row, write_row},
     turns::WindowTurns,
 };
-pub use self::{
-    encoding::{decisions, named_scores, record, stored, unscored},
-    single::{Done, WriteOptions},
-};
-use self::{forward::Forwarder, local::LocalExecutor, operation::BatchEnv, permissions::Permissions};
-use super::{
-    Limits,
-    access::Caller,
+use self::{
+    forward::Forwarder,
     idempotency::{IdempotencyKey, KeyedWrite},
+    local::LocalExecutor,
+    operation::BatchEnv,
+    permissions::Permissions,
+};
+use crate::{
+    access::Caller,
+    flow_control::{limits::Limits, throttle::passes},
     peers::CALL_TIMEOUT,
-    throttle::passes,
 };
 
 /// Backpressure threshold: no further operation is executed while unsent answers exceed this size.

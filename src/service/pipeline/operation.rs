@@ -3,10 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
-use embergrid_base::{
-    row,
-    row::{MAX_ROW_BYTES, Patch, RowRef},
-};
+use embergrid_base::row::{self, MAX_ROW_BYTES, Patch, RowRef};
 use embergrid_catalog::{Invocation, UserId};
 use embergrid_client::wire::{
     Element, MAX_EXECUTE_BYTES, OpRef, check_cluster,
@@ -21,8 +18,8 @@ use embergrid_types::{
 };
 use prost::{DecodeError, Message};
 
-use super::window_keys;
-use crate::{bind_encoded, idempotency::KeyedWrite};
+use super::{idempotency::KeyedWrite, window_keys};
+use crate::encoding::parameters::bind_encoded;
 
 /// The memory that a parsed update uses per byte of its text.
 const PARSED_BYTES: usize = 16;

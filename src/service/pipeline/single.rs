@@ -11,8 +11,13 @@ use embergrid_node::runtime::{Grid, RetryBudget};
 use embergrid_types::{CallError, Class, Error, Key, Result, SessionId};
 use tokio::time::timeout;
 
-use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
-use crate::{Limits, access::Caller, idempotency::IdempotencyKey, peers::CALL_TIMEOUT};
+use super::{Answer, AnswerSink, Operation, Pipeline, idempotency::IdempotencyKey};
+use crate::{
+    access::Caller,
+    encoding::{answers, rows},
+    flow_control::limits::Limits,
+    peers::CALL_TIMEOUT,
+};
 
 /// Time limit for the retries of an operation without a deadline.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
@@ -246,12 +251,12 @@ impl<'a> SingleAnswer<'a> {
             reply::Answer::Error(error) => Err(self.failure(error.into())),
             reply::Answer::Absent(_) if self.safety == Safety::Read => Ok(Done::Read(None)),
             reply::Answer::Stored(stored) if self.safety == Safety::Read => {
-                encoding::record(map, self.key, &stored)
+                rows::record(map, self.key, &stored)
                     .map(|record| Done::Read(Some(record)))
                     .map_err(Failure::Final)
             }
             reply::Answer::Written(written) => {
-                encoding::outcome(map, self.key, written).map(Done::Written).map_err(Failure::Final)
+                answers::outcome(map, self.key, written).map(Done::Written).map_err(Failure::Final)
             }
             _ => Err(Failure::Final(unexpected())),
         }

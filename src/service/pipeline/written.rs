@@ -9,7 +9,7 @@ use embergrid_core::{
 };
 use prost::{Message, encoding::WireType};
 
-use super::encoding::{stored, unscored};
+use crate::encoding::rows::{stored, unscored};
 
 /// The numbers of fields in `proto/`.
 mod field {

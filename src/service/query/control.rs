@@ -15,7 +15,12 @@ use super::{
     open::OpenQueries,
     running::{QueryId, Running},
 };
-use crate::{Caller, Context, Handle, Service, offload::offload, peers::REPORT_TIMEOUT};
+use crate::{
+    access::{Caller, Context, Handle},
+    flow_control::offload::offload,
+    peers::REPORT_TIMEOUT,
+    service::Service,
+};
 
 /// The most queries of one node in a listing.
 const MAX_LISTED: usize = 100;

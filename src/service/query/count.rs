@@ -12,9 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::{
     distributed::DistributedScan,
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
+    size::size,
     task::within_time_limit,
 };
-use crate::{Caller, Service, audit::detail, size::size};
+use crate::{
+    access::{Caller, audit::detail},
+    service::Service,
+};
 
 /// The longest time by which [`Service::try_condition`] delays the start of a job.
 const TRIAL_TIME: Duration = Duration::from_secs(2);

@@ -24,7 +24,11 @@ use super::{
     running::{Running, Subject},
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
 };
-use crate::{Caller, Service, gather::RETRY_FOR, peers::CALL_TIMEOUT};
+use crate::{
+    access::Caller,
+    peers::{CALL_TIMEOUT, gather::RETRY_FOR},
+    service::Service,
+};
 
 /// The memory of a query without pages: its tasks, its positions and a usual plan.
 const BASE_BYTES: usize = 32 << 10;

@@ -7,7 +7,11 @@ use embergrid_core::partition::MapView;
 use embergrid_types::{Error, Key, Result};
 
 use super::{Query, RowForm};
-use crate::{Caller, Service, no_row, rows};
+use crate::{
+    access::Caller,
+    encoding::rows,
+    service::{Service, no_row},
+};
 
 /// The time limit for a scan to wait for admission.
 const MAX_WAIT: Duration = Duration::from_secs(10);

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::sql::RowLookup;
 use crate::{
-    Caller, Service,
-    gather::{PartitionRequest, Parts, gather},
-    no_row,
+    access::Caller,
+    peers::gather::{PartitionRequest, Parts, gather},
     pipeline::{check_key, no_map},
+    service::{Service, no_row},
 };
 
 /// The most lookups of a statement.

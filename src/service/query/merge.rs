@@ -23,8 +23,9 @@ use super::{
     task::{self, within_time_limit},
 };
 use crate::{
-    Caller, Service,
-    offload::{INLINE_BYTES, offload},
+    access::Caller,
+    flow_control::offload::{INLINE_BYTES, offload},
+    service::Service,
     stream::{self, fault},
 };
 

@@ -2,6 +2,8 @@
 //!
 //! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the
 //! rows into the page there. The next pages are read when the last has been taken.
+//!
+//! Two other reads also reach all partitions: a [`sample`] of recent rows, and the [`size`] of a map.
 
 mod control;
 mod count;
@@ -17,11 +19,14 @@ mod pinned;
 mod prepare;
 mod ranking;
 mod running;
+pub(crate) mod sample;
 mod scanner;
 mod select;
 mod selection;
+pub(crate) mod size;
 mod slow;
 mod sql;
+pub mod sql_messages;
 mod statement_cache;
 mod task;
 
@@ -53,7 +58,12 @@ pub use self::{
     selection::RowForm,
     sql::{RowLookup, SqlQuery, SqlResult},
 };
-use crate::{Caller, Service, audit::detail, gather, stream};
+use crate::{
+    access::{Caller, audit::detail},
+    peers::gather,
+    service::Service,
+    stream,
+};
 
 /// The state that all scans at a node share.
 #[derive(Clone, Default)]

@@ -24,7 +24,7 @@ use super::{
     cursors::{CursorId, discard},
     scanner::{CompiledScan, Finished, LocalNode, PageSize, Scanner},
 };
-use crate::offload::{offload_with, permit_per_core};
+use crate::flow_control::offload::{offload_with, permit_per_core};
 
 /// The most turns for one page. Only between pages does a query make way for others, or notice that its
 /// client has gone.

@@ -20,7 +20,7 @@ use super::{
     select::{SelectScanner, SelectSpec},
     sql::{CALL, RowLookup, SqlQuery},
 };
-use crate::{Caller, Service, offload::offload};
+use crate::{access::Caller, flow_control::offload::offload, service::Service};
 
 /// A compiled `SELECT`.
 pub(super) enum PreparedSelect {

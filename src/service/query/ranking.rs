@@ -16,7 +16,7 @@ use super::{
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
     select::{ModelWork, SelectScanner, SelectSpec},
 };
-use crate::{Caller, Service};
+use crate::{access::Caller, service::Service};
 
 /// The most time of models for one query, on all nodes together.
 const MAX_US: u64 = 30_000_000;

@@ -11,7 +11,7 @@ use embergrid_types::{Key, MapId, Result, SchemaId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::Scans;
-use crate::{Service, offload::offload, pipeline::no_map};
+use crate::{flow_control::offload::offload, pipeline::no_map, service::Service};
 
 /// Turns rows into pages, at their primary.
 pub(super) trait Scanner: Sized + Send + Sync + 'static {

@@ -15,7 +15,7 @@ use super::{
     distributed::DistributedScan,
     scanner::{LocalNode, PageSize, Scanner},
 };
-use crate::{pipeline::stored, rows};
+use crate::encoding::rows::{self, stored};
 
 /// The cost of encoding one byte of a selected row, in steps.
 const ENCODE_STEPS: u64 = 4;

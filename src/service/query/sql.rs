@@ -17,7 +17,7 @@ use futures_util::{
 };
 
 use super::{merge, prepare::PreparedSelect, task::within_time_limit};
-use crate::{Caller, Service};
+use crate::{access::Caller, service::Service};
 
 /// The name of the call in the audit log.
 pub(super) const CALL: &str = "Grid/Sql";

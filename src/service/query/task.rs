@@ -9,7 +9,7 @@ use futures_util::{Stream, stream::try_unfold};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::running::Running;
-use crate::{Caller, Limits};
+use crate::{access::Caller, flow_control::limits::Limits};
 
 /// The task's end of the stream.
 pub(super) struct QueryClient<T> {

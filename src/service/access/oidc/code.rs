@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Providers, token::refusal, unreachable};
-use crate::{Caller, Service};
+use crate::{access::Caller, service::Service};
 
 /// The name of a login in the audit log.
 const LOGIN: &str = "Login";

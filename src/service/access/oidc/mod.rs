@@ -38,7 +38,7 @@ use self::{
     token::{Unverified, Verified, expired, refusal},
 };
 use super::{logins::Login, until};
-use crate::Service;
+use crate::service::Service;
 
 /// The most cached logins, beyond which those without a request in progress are dropped.
 const MAX_LOGINS: usize = 16_384;

@@ -11,12 +11,12 @@ use embergrid_types::{Error, MapId, Result};
 
 use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::{
+    flow_control::throttle::{MIN_BULK_LEN, Permit, Throttle},
     pipeline::{
         answer::{Answer, AnswerSink, EncodedReplies},
         local::LocalExecutor,
         operation::{BatchEnv, Decoded, Operation},
     },
-    throttle::{MIN_BULK_LEN, Permit, Throttle},
 };
 
 /// The protobuf field number of the operations in a frame.

@@ -20,7 +20,8 @@ use embergrid_types::{CatalogVersion, MapId, SchemaId, SessionId};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::outgoing::Forwarder;
-use crate::{idempotency::KeyedWrite, throttle::Throttle};
+use super::idempotency::KeyedWrite;
+use crate::flow_control::throttle::Throttle;
 
 /// The maximum size of the operations in one batch. A single operation may exceed it.
 const BATCH_BYTES: usize = 256 << 10;

@@ -17,12 +17,12 @@ use slab::Slab;
 
 use super::{BATCH_BYTES, ForwardedBatch};
 use crate::{
-    idempotency::KeyedWrite,
+    flow_control::throttle::BULK_IN_FLIGHT,
     pipeline::{
         answer::{Answer, AnswerSink},
+        idempotency::KeyedWrite,
         operation::Operation,
     },
-    throttle::BULK_IN_FLIGHT,
 };
 
 /// The maximum number of concurrent calls to one node. Further operations join the next batch.

@@ -1,0 +1,208 @@
+//! Backup and restore of a running cluster. The client stores the files, and parses only the lists in
+//! `metadata.json`:
+//!
+//! - `DIGEST.model`: the bytes of a model;
+//! - `PARTITION-PART.rows`: blocks of rows, window states, marks and watermarks, each with a 4-byte length
+//!   prefix. All parts of a partition are as of one log position;
+//! - `metadata.json`: the definitions, the users, and the checksums of the other files.
+//!
+//! Outboxes are not saved, so a backup first waits for the events that are in the outboxes.
+//!
+//! Sources keep running. The backup has the splits that were open when it began, so a restored source misses
+//! no record; it may repeat those of a split that was opened or closed during the backup.
+
+mod read;
+mod restore;
+mod verify;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+};
+
+use bytes::{Buf, Bytes};
+use embergrid_api::admin::{AbortRestore, Done};
+use embergrid_catalog::{Accounts, Action, Command, MapTarget, RestoreStep};
+use embergrid_client::wire::v1::{BackupPiece, RestoreReply, RestoreRequest};
+use embergrid_control::MetadataJson;
+use embergrid_net::Net;
+use embergrid_node::runtime::{Block, Grid};
+use embergrid_types::{Error, MapId, PartitionId, Result, Seq, Timestamp, codec, shown_name};
+use futures_util::{
+    FutureExt, StreamExt,
+    stream::{BoxStream, try_unfold},
+};
+use serde::{Deserialize, Serialize};
+
+use self::restore::Restore;
+pub use self::{
+    read::{Backup, BackupFile},
+    verify::{Contents, Verification},
+};
+use crate::{
+    access::{Act, Caller, Context, Handle},
+    peers::gather,
+    service::Service,
+    stream,
+};
+
+const METADATA: &str = "metadata.json";
+/// The format version of all these files.
+const FORMAT: u32 = 19;
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The content of `metadata.json`.
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    format: u32,
+    /// A random id. An interrupted restore can resume only with the same backup.
+    id: u64,
+    /// The time at which the backup began.
+    taken_at: Timestamp,
+    /// An upper bound on the versions of all rows.
+    seq: Seq,
+    /// The number of partitions in the cluster, including the skipped ones.
+    partitions: u16,
+    /// The number of records in all files. A restore uses it to verify that it is complete.
+    records: u64,
+    /// The XXH3 checksum of each of the other files.
+    files: BTreeMap<String, u64>,
+    /// The partitions that were skipped.
+    skipped_partitions: Vec<PartitionId>,
+    /// The model versions whose files were skipped, as `name@1`.
+    skipped_models: Vec<String>,
+    /// The names of the maps whose features await a backfill.
+    awaiting_backfill: BTreeSet<String>,
+    /// For each map whose rolling features await one, the number of series that are ready in all partitions.
+    ready_series: BTreeMap<MapId, usize>,
+    /// The names of the maps with an erasure that had not reached its purge.
+    partly_erased: BTreeSet<String>,
+    metadata: MetadataJson,
+    accounts: Accounts,
+}
+
+impl Summary {
+    /// Parses the file, if this release has its format.
+    fn parse(json: &[u8]) -> Result<Self> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            format: u32,
+        }
+        let unreadable = |error| invalid(METADATA, &format!("cannot be read: {error}"));
+        match serde_json::from_slice(json).map_err(unreadable)? {
+            Versioned { format: FORMAT } => serde_json::from_slice(json).map_err(unreadable),
+            Versioned { format } => {
+                Err(invalid(METADATA, &format!("has format {format}, but this release reads {FORMAT}"))
+                    .hint("use the release that wrote it"))
+            }
+        }
+    }
+}
+
+/// The number of the partition whose rows a file has.
+fn partition_of(file: &str) -> Result<PartitionId> {
+    let number = file.strip_suffix(".rows").and_then(|numbers| numbers.split_once('-')?.0.parse().ok());
+    number.map(PartitionId).ok_or_else(|| invalid(file, "is not named after a partition"))
+}
+
+/// Takes the next block off the content of a file of rows; none at its end.
+fn next_block(file: &str, content: &mut Bytes) -> Result<Option<Block>> {
+    if content.is_empty() {
+        return Ok(None);
+    }
+    let encoded = content
+        .split_first_chunk()
+        .and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
+    let encoded = encoded.ok_or_else(|| invalid(file, "is truncated"))?;
+    let block = codec::decode(encoded).map_err(|fault| invalid(file, &format!("is damaged: {fault}")))?;
+    content.advance(size_of::<u32>() + encoded.len());
+    Ok(Some(block))
+}
+
+fn invalid(file: &str, what: &str) -> Error {
+    Error::invalid(format!("the file `{}` of the backup {what}", shown_name(file)))
+}
+
+impl Service {
+    /// Streams the files of a backup, as fast as the client reads them. With `skip_lost`, skips lost
+    /// partitions and models instead of failing. The audit log records the backup when the stream ends.
+    pub async fn backup(
+        &self,
+        caller: &Caller,
+        skip_lost: bool,
+    ) -> Result<BoxStream<'static, Result<BackupPiece>>> {
+        let mut act = caller.begin("Admin/Backup", Action::Operate, "all maps")?;
+        match Backup::begin(self.grid.clone(), caller.tenant(), skip_lost).boxed().await {
+            Ok(backup) => {
+                let sending = Sending { backup, file: BackupFile::default(), act };
+                Ok(stream::until(try_unfold(sending, Sending::next_piece), caller.clone().ended()))
+            }
+            Err(error) => {
+                act.end(Some(&error)).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Restores a backup, or one of its maps, from its files. An interrupted restore can be repeated with the
+    /// same backup, or aborted.
+    pub async fn restore(
+        &self,
+        caller: &Caller,
+        requests: BoxStream<'static, Result<RestoreRequest>>,
+    ) -> Result<RestoreReply> {
+        let mut act = caller.begin("Admin/Restore", Action::Operate, "all maps")?;
+        let mut requests = stream::until(requests, caller.clone().ended()).peekable();
+        let first = Pin::new(&mut requests).peek().await.and_then(|first| first.as_ref().ok());
+        let target =
+            first.filter(|first| !first.map.is_empty()).map(|RestoreRequest { map, new_name, .. }| {
+                MapTarget { map: map.clone(), name: if new_name.is_empty() { map } else { new_name }.clone() }
+            });
+        if let Some(MapTarget { map, name }) = &target {
+            act.set_subject(format!("map {} as {}", shown_name(map), shown_name(name)));
+        }
+        let restore = Restore::new(self.grid.clone(), self.limits.model_bytes, target);
+        let added_users = |reply: &RestoreReply| {
+            Vec::from_iter(reply.users.iter().map(|user| format!("added the user {user}")))
+        };
+        act.perform(restore.run(requests.boxed()).boxed(), added_users).await
+    }
+}
+
+impl Handle<AbortRestore> for Service {
+    async fn handle(&self, _: &mut Context, _: AbortRestore) -> Result<Done> {
+        self.grid.propose(Command::Restore(RestoreStep::Abort)).await.map(|_| Done {})
+    }
+}
+
+/// A backup that is streamed to a client.
+struct Sending {
+    backup: Backup,
+    /// The part of the current file that has not been sent.
+    file: BackupFile,
+    act: Act,
+}
+
+impl Sending {
+    /// Completes the audit record after the last piece or an error.
+    async fn next_piece(mut self) -> Result<Option<(BackupPiece, Self)>> {
+        if self.file.content.is_empty() {
+            self.file = BackupFile::default();
+            match self.backup.next_file().await {
+                Ok(Some(file)) => self.file = file,
+                end => {
+                    self.act.end(end.as_ref().err()).await;
+                    return end.map(|_| None);
+                }
+            }
+        }
+        let data = self.file.content.split_to(self.file.content.len().min(PIECE_BYTES));
+        Ok(Some((BackupPiece { file: self.file.name.clone(), data }, self)))
+    }
+}
+
+/// Registers the handlers for backup and restore requests from other nodes.
+pub(crate) fn serve(grid: &Grid, net: &Net) {
+    gather::serve::<read::ReadPage>(grid, net);
+    gather::serve::<restore::StoreBlock>(grid, net);
+}

@@ -1,0 +1,238 @@
+//! Erasures: their start, and their report of what they cannot reach.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use embergrid_api::{
+    admin::StartErasure,
+    report::{
+        erasure::{Erasure, Unreached, UnreachedKind},
+        job::Job,
+    },
+};
+use embergrid_base::row::enrichment::Section;
+use embergrid_catalog::{Action, Catalog, Map, NewJob, RunState, Sink};
+use embergrid_definitions::erasure::{KEY, Subjects};
+use embergrid_types::{Error, Result, counted, shown_name};
+
+use crate::{
+    access::{Caller, Context, Handle},
+    service::Service,
+};
+
+impl Handle<StartErasure> for Service {
+    async fn handle(&self, cx: &mut Context, request: StartErasure) -> Result<Job> {
+        let StartErasure { map: name, values, entity, also, expected } = request;
+        cx.act.set_subject(format!("erasure in {}", shown_name(&name)));
+        self.expected_map(&name, expected)?;
+        let map = self.map(&name)?.map.clone();
+        let mut subjects = Subjects::default();
+        let entity = entity.unwrap_or_else(|| map.shape().affinity().unwrap_or(KEY).to_owned());
+        for (kind, values) in std::iter::once((entity, values)).chain(also) {
+            subjects.add(
+                map.shape(),
+                if map.key_name.as_ref() == Some(&kind) { KEY } else { &kind },
+                &values,
+            )?;
+        }
+        check_stopped_sinks(&cx.catalog, &cx.caller)?;
+        cx.act.add_details([counted(subjects.tags.len() as u64, "value")]);
+        self.start_job(cx, NewJob::new(&name, subjects.into(), self.grid.time_of_day())).await
+    }
+}
+
+fn stopped_sinks(catalog: &Catalog) -> impl Iterator<Item = (&String, &Arc<Sink>)> {
+    catalog.sinks().iter().filter(|(_, sink)| sink.connector.state != RunState::Running)
+}
+
+/// The purge takes the backlog of every stopped sink, so the caller must be allowed to reset each of them.
+fn check_stopped_sinks(catalog: &Catalog, caller: &Caller) -> Result<()> {
+    if caller.may(Action::Operate)
+        || stopped_sinks(catalog).all(|(_, sink)| caller.may(Action::Define(&sink.spec.map)))
+    {
+        return Ok(());
+    }
+    Err(Error::conflict(
+        "a sink of another map is paused or has failed, and the purge of the log would take its backlog",
+    )
+    .hint("have it resumed first, or erase with the grant `operate`, or `admin` on its map"))
+}
+
+/// The report of a job, if it is an erasure.
+pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog::Job) -> Option<Erasure> {
+    let embergrid_catalog::Erasure { subjects, counts, .. } = job.erasure()?;
+    if !caller.may(Action::Read(&job.map_name)) {
+        return Some(Erasure::default());
+    }
+    let mut places = Places { catalog, caller, found: Vec::new() };
+    if let Some(map) = catalog.maps().find(|map| map.id == job.map) {
+        places.add_windows(map, subjects);
+        places.add_connectors(map);
+        places.add_stopped_sinks();
+        places.add_lookups(map);
+        places.add_latest(map, subjects);
+        places.add_records(map, job);
+    }
+    let note =
+        "literals in definitions stay, such as a block list in a rule, and so do errors in the nodes' logs";
+    places.add(UnreachedKind::Texts, None, note.into());
+    places.add(
+        UnreachedKind::Backups,
+        None,
+        "earlier backups and exports keep everything: erase again after a restore".into(),
+    );
+    Some(Erasure {
+        entities: subjects.kinds.iter().cloned().collect(),
+        counts: Some(*counts),
+        unreached: places.found,
+    })
+}
+
+/// Collects the places that an erasure cannot reach.
+struct Places<'a> {
+    catalog: &'a Catalog,
+    caller: &'a Caller,
+    found: Vec<Unreached>,
+}
+
+impl Places<'_> {
+    fn add(&mut self, kind: UnreachedKind, name: Option<&str>, note: String) {
+        self.found.push(Unreached { kind, name: name.map(str::to_owned), note });
+    }
+
+    fn add_map(&mut self, kind: UnreachedKind, map: &Map, holds: &str) {
+        let name = self.caller.may(Action::Read(&map.name)).then_some(map.name.as_str());
+        let shown = name.map_or("a map that you may not read".into(), |name| format!("the map `{name}`"));
+        self.add(kind, name, format!("{shown} {holds}"));
+    }
+
+    fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
+        let is_erased = |name: &str| subjects.kinds.contains(name);
+        let own = map.shape().affinity().filter(|_| map.rolling.is_some());
+        let mut others = BTreeSet::from_iter(own);
+        let mut namesakes = BTreeSet::new();
+        for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
+            others.insert(windows.entity.as_str());
+            if windows.entity_names().any(is_erased) {
+                namesakes.extend(windows.entity_names());
+            }
+        }
+        for &name in others.union(&namesakes).filter(|name| !is_erased(name)) {
+            let note = match namesakes.contains(name) {
+                true => format!(
+                    "rows that name the person as `{name}` stay, and a rebuild counts them: erase that `{name}` too"
+                ),
+                false => format!(
+                    "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the person, erase that `{name}` too"
+                ),
+            };
+            self.add(UnreachedKind::Windows, Some(name), note);
+        }
+        if let Some(own) = own.filter(|_| subjects.may_leave_values(map.shape())) {
+            let note = format!(
+                "`first`, `last` and `sequence` keep numbers of `{own}`, and values from before a row had the entity: erase by `{own}` too"
+            );
+            self.add(UnreachedKind::UntracedValues, Some(own), note);
+        }
+    }
+
+    fn add_stopped_sinks(&mut self) {
+        for (name, sink) in stopped_sinks(self.catalog) {
+            let name = self.caller.may(Action::Describe(&sink.spec.map)).then_some(name.as_str());
+            let shown = name.map_or("a sink of another map".into(), |name| format!("the sink `{name}`"));
+            self.add(
+                UnreachedKind::Sink,
+                name,
+                format!("{shown} is not running: it overruns unless it resumes before the purge"),
+            );
+        }
+    }
+
+    fn add_connectors(&mut self, map: &Map) {
+        let catalog = self.catalog;
+        let mut letters = BTreeSet::new();
+        for (name, sink) in catalog.sinks().iter().filter(|(_, sink)| sink.connector.map == map.id) {
+            letters.insert(sink.connector.dead_letters);
+            self.add(
+                UnreachedKind::Sink,
+                Some(name),
+                format!("the target of the sink `{name}` may keep what it was sent"),
+            );
+        }
+        for (name, source) in catalog.sources().iter().filter(|(_, source)| source.connector.map == map.id) {
+            letters.insert(source.connector.dead_letters);
+            self.add(
+                UnreachedKind::Source,
+                Some(name),
+                format!(
+                    "the upstream of the source `{name}` keeps its records, and a reset or a resync can read them again"
+                ),
+            );
+        }
+        for other in catalog.maps().filter(|other| letters.contains(&other.id)) {
+            self.add_map(
+                UnreachedKind::DeadLetters,
+                other,
+                "keeps dead letters: find the person's, and erase them by their keys",
+            );
+        }
+    }
+
+    /// Retired lookups count, because their columns stay.
+    fn add_lookups(&mut self, map: &Map) {
+        for other in self.catalog.maps() {
+            let mut lookups = other.enrichment.sections.iter().filter_map(Section::lookup);
+            if lookups.any(|lookup| lookup.map == map.name) {
+                self.add_map(
+                    UnreachedKind::Lookup,
+                    other,
+                    "keeps what its rows have looked up: erase the person there too",
+                );
+            }
+        }
+    }
+
+    /// A latest row is found by its entity, or by the row of its event. Its own copies are beyond reach like
+    /// those of the parent's rows.
+    fn add_latest(&mut self, parent: &Map, subjects: &Subjects) {
+        let catalog = self.catalog;
+        let Some(map) = parent.latest().and_then(|latest| catalog.map(&latest.map).ok()) else { return };
+        let is_own = parent.shape().affinity().is_some_and(|own| subjects.kinds.contains(own));
+        if !is_own || parent.enrichment.sections.iter().any(|section| section.windows().is_some()) {
+            let holds =
+                "keeps the newest event of each other entity, even if that row was removed or has expired";
+            self.add_map(UnreachedKind::UntracedValues, map, holds);
+        }
+        if self.caller.may(Action::Describe(&map.name)) {
+            self.add_connectors(map);
+        } else if catalog.sinks().values().any(|sink| sink.connector.map == map.id) {
+            self.add_map(UnreachedKind::Sink, map, "has sinks, whose targets may keep what they were sent");
+        }
+        self.add_lookups(map);
+    }
+
+    /// The records in the catalog that a purge keeps.
+    fn add_records(&mut self, map: &Map, erasure: &embergrid_catalog::Job) {
+        let catalog = self.catalog;
+        for binding in
+            catalog.bindings_of(map.id).filter(|binding| catalog.has_reference_from_rows(&binding.name))
+        {
+            let note = format!(
+                "the drift reference of the binding `{}` keeps frequent categories: take it again, and erase again",
+                binding.name
+            );
+            self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
+        }
+        let ended_in_time = |job: &embergrid_catalog::Job| {
+            erasure.stage != embergrid_catalog::JobStage::Purge && job.state.is_over()
+        };
+        for job in
+            catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !ended_in_time(job))
+        {
+            let note = format!(
+                "job {} has not ended before the purge, and its SQL, its errors or its position may quote a value: erase again after its end",
+                job.id
+            );
+            self.add(UnreachedKind::Job, Some(&job.id.to_string()), note);
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Apply, get, list and delete, for all kinds of resources.
+//!
+//! Before an apply changes a map, [`backfill`] works out what that means for the stored rows, and [`trial`]
+//! tries the new definitions on them.
+
+mod backfill;
+pub(crate) mod trial;
+
+use std::sync::Arc;
+
+use embergrid_api::{
+    admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
+    resource::{
+        Applied, Json, Outcome, Resource, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec,
+        provider::ProviderSpec, source::SourceSpec,
+    },
+};
+use embergrid_catalog::{
+    Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds,
+};
+use embergrid_control::random_token;
+use embergrid_core::binding::{
+    admit, describe_reasons, lost_rollbacks, mixed_vectors, rollbacks_lost_by_deletion,
+};
+use embergrid_types::{AccessToken, Error, Result, shown_name};
+use futures_util::FutureExt;
+
+use crate::{
+    access::{Act, Caller, Context, Handle, audit::detail},
+    flow_control::offload::offload,
+    service::Service,
+};
+
+/// The name of an apply in the audit log.
+const APPLY: &str = Apply::INFO.audit_name;
+/// The most previews of one apply. Each one after the first means that another change of the same resources
+/// has succeeded.
+const MAX_ATTEMPTS: usize = 16;
+
+impl Handle<Apply> for Service {
+    async fn handle(&self, cx: &mut Context, request: Apply) -> Result<AllApplied> {
+        let Apply { documents, dry_run, create_only, force, target } = request;
+        let caller = &cx.caller;
+        let bytes = documents.iter().map(|document| document.text.len()).sum();
+        // Each resource gets an audit record of its own.
+        cx.act.discard();
+        let set = offload(bytes, move || ChangeSet::parse(&documents, target.as_ref())).await;
+        let set = set.inspect_err(|error| caller.note_refusal(APPLY, None, error))?;
+        let set = ChangeSet { create_only, force, by: caller.id(), ..set };
+
+        let mut acts = Vec::new();
+        let outcome = self.apply_with_retries(caller, &set, bytes, dry_run, &mut acts).await;
+        for (at, act) in acts.iter_mut().enumerate() {
+            let applied = outcome.as_ref().ok().and_then(|report| report.get(at));
+            if !dry_run && applied.is_some_and(|applied| applied.outcome != Outcome::Unchanged) {
+                act.end(None).await;
+            } else {
+                act.end_rate_limited(outcome.as_ref().err());
+            }
+        }
+        Ok(AllApplied { applied: outcome? })
+    }
+}
+
+impl Handle<Get> for Service {
+    async fn handle(&self, cx: &mut Context, Get { kind, name }: Get) -> Result<Resource> {
+        let kind = kind_named(&kind)?;
+        let catalog = cx.catalog.clone();
+        cx.check(kind.to_see(&catalog, &name))?;
+        self.observe_one(&cx.caller, &catalog, kind, &name).await
+    }
+}
+
+impl Handle<List> for Service {
+    async fn handle(&self, cx: &mut Context, List { kind }: List) -> Result<Resources> {
+        let only = kind.as_deref().map(kind_named).transpose()?;
+        cx.check(Need::Direct(only.map_or(Action::Connect, |kind| kind.info().to_list)))?;
+        self.list_kinds(&cx.caller, only.as_ref().map_or(kinds(), std::slice::from_ref)).await
+    }
+}
+
+impl Handle<Delete> for Service {
+    async fn handle(&self, cx: &mut Context, Delete { kind, name }: Delete) -> Result<Leftovers> {
+        let kind = kind_named(&kind)?;
+        let catalog = cx.catalog.clone();
+        cx.check(kind.to_change(&catalog, &name))?;
+        cx.act.set_subject(subject(kind, &name));
+        cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
+        // The grant may depend on the stored resource, so one that this node does not know must not reach the
+        // leader.
+        kind.get(&catalog, &name, self.grid.time_of_day())?;
+        let mut leftovers = kind.leftovers(&catalog, &name);
+        if kind.name() == BindingSpec::KIND {
+            // The deletion itself reports an error.
+            leftovers.extend(rollbacks_lost_by_deletion(&catalog, &name).unwrap_or_default());
+        }
+        self.grid.change_resources(Command::delete(kind.name(), &name)).await?;
+        cx.act.add_details(leftovers.clone());
+        // The resource is gone, even if a source's replication slot or session cannot be removed.
+        cx.act.end(None).await;
+        if let Some(source) = catalog.sources().get(&name).filter(|_| kind.name() == SourceSpec::KIND) {
+            self.clean_up_source(&catalog, source).boxed().await?;
+        }
+        Ok(Leftovers { leftovers })
+    }
+}
+
+impl Service {
+    /// Authorizes and applies a set, and starts over when another request changes one of its resources first.
+    /// Begins the `acts` for the audit log once the set is authorized.
+    async fn apply_with_retries(
+        &self,
+        caller: &Caller,
+        set: &ChangeSet,
+        bytes: usize,
+        dry_run: bool,
+        acts: &mut Vec<Act>,
+    ) -> Result<Vec<Applied>> {
+        for attempt in 0..MAX_ATTEMPTS {
+            // Grants depend on the catalog: another request may have moved a binding to another map.
+            let catalog = self.grid.catalog();
+            set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
+            if attempt == 0 {
+                *acts = begin_acts(caller, set, dry_run)?;
+            }
+            if let Some(report) =
+                self.check_and_commit(caller, set.clone(), catalog, bytes, dry_run, acts).await?
+            {
+                return Ok(report);
+            }
+        }
+        Err(Error::conflict("other requests keep changing the same resources")
+            .hint("nothing was applied: try again"))
+    }
+
+    /// Applies an authorized set to a copy of the catalog, and then to the cluster. `bytes` is the size of
+    /// its documents. Returns `None`, without a change, if the preview is outdated by then.
+    async fn check_and_commit(
+        &self,
+        caller: &Caller,
+        mut set: ChangeSet,
+        before: Arc<Catalog>,
+        bytes: usize,
+        dry_run: bool,
+        acts: &mut [Act],
+    ) -> Result<Option<Vec<Applied>>> {
+        let tokens = issue_tokens(&mut set)?;
+        self.request_backfills(&mut set);
+        let catalog = before.clone();
+        let now = self.grid.time_of_day();
+        set.at = now;
+        let preview = offload(bytes, move || {
+            let after = admit(&catalog, &Command::Apply(set.clone()))?;
+            let mut report = set.report(&catalog, &after, now)?;
+            if set.force {
+                warn_of_lost_rollbacks(&catalog, &after, &mut report);
+                warn_of_alias_evictions(&catalog, &after, &mut report);
+                warn_of_mixed_vectors(&catalog, &after, &mut report);
+            }
+            for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
+                let binding = after.binding(&applied.resource.name)?;
+                if applied.outcome != Outcome::Unchanged {
+                    applied.changes.extend(describe_reasons(&after, binding)?);
+                }
+                applied.changes.extend(after.revision_log_warning(&catalog, binding.map));
+            }
+            Ok((report, after, set))
+        });
+        let (mut report, after, mut set) = preview.await?;
+        self.check_footprint(&before, &after)?;
+        self.check_conversions(&set, &before, &after).await?;
+        for (act, applied) in acts.iter_mut().zip(&report) {
+            act.may_take_effect = !dry_run && applied.outcome != Outcome::Unchanged;
+            act.set_details(detail::applied(&after, applied));
+            act.add_details(set.force.then(|| "forced".to_owned()));
+        }
+        self.check_connectors(caller, &set, &before, &after, dry_run, &mut report).boxed().await?;
+        self.check_providers(&after, &mut report).boxed().await;
+        self.warn_of_slow_models(&after, &mut report);
+        set.expected = Some(set.resource_versions(&before)?);
+        self.prepare_backfills(caller, &mut set, &before, &after).await?;
+        if dry_run {
+            return Ok(Some(report));
+        }
+        let outcomes = match self.grid.change_resources(Command::Apply(set)).await? {
+            Response::Applied(outcomes) => outcomes,
+            Response::Outdated => return Ok(None),
+            _ => return Err(Error::internal("unexpected kind of reply to an apply")),
+        };
+        // An outcome also depends on resources outside the set, such as the alias that a binding follows.
+        for ((applied, outcome), token) in report.iter_mut().zip(outcomes).zip(tokens) {
+            applied.outcome = outcome;
+            applied.token = token.filter(|_| outcome == Outcome::Created);
+        }
+        self.await_applied_connectors(&mut report).await;
+        Ok(Some(report))
+    }
+
+    /// Like [`observe`](Self::observe), with the status of a connector on all nodes.
+    pub(crate) async fn observe_one(
+        &self,
+        caller: &Caller,
+        catalog: &Arc<Catalog>,
+        kind: &dyn ResourceKind,
+        name: &str,
+    ) -> Result<Resource> {
+        let mut resource = self.observe(caller, catalog, kind, name)?;
+        self.observe_connectors(caller, catalog, std::slice::from_mut(&mut resource)).boxed().await?;
+        Ok(resource)
+    }
+
+    /// A resource as the caller may see it, with its live status: the catalog's, completed with the state of
+    /// this node. A kind that has such state adds an arm.
+    pub(crate) fn observe(
+        &self,
+        caller: &Caller,
+        catalog: &Catalog,
+        kind: &dyn ResourceKind,
+        name: &str,
+    ) -> Result<Resource> {
+        let resource = kind.get(catalog, name, self.grid.time_of_day())?;
+        let status = match kind.name() {
+            ModelSpec::KIND => Json::of(&self.observe_model(catalog, name, resource.status.parse()?)?),
+            ProviderSpec::KIND => Json::of(&self.observe_provider(name, resource.status.parse()?)),
+            _ => resource.status,
+        };
+        let spec = kind.disclose(name, &resource.spec, &|action| caller.may(action))?;
+        Ok(Resource { spec, status, ..resource })
+    }
+
+    /// The resources of some kinds that the caller may see.
+    pub(crate) async fn list_kinds(
+        &self,
+        caller: &Caller,
+        kinds: &[&'static dyn ResourceKind],
+    ) -> Result<Resources> {
+        let catalog = self.grid.catalog();
+        let mut resources = Vec::new();
+        for kind in kinds {
+            for name in kind.names(&catalog) {
+                if caller.may(kind.to_see(&catalog, name).action()) {
+                    resources.push(self.observe(caller, &catalog, *kind, name)?);
+                }
+            }
+        }
+        self.observe_connectors(caller, &catalog, &mut resources).boxed().await?;
+        Ok(Resources { resources })
+    }
+}
+
+/// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding
+/// of that map.
+fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for lost in lost_rollbacks(before, after) {
+        let map = &lost.binding.spec.map;
+        let is_bound =
+            |catalog: &Catalog, name: &str| catalog.binding(name).is_ok_and(|peer| peer.spec.map == *map);
+        let is_cause = |Resource { kind, name, .. }: &Resource| match kind.as_str() {
+            MapSpec::KIND => name == map,
+            BindingSpec::KIND => is_bound(before, name) || is_bound(after, name),
+            _ => false,
+        };
+        let mut changed = report.iter_mut().filter(|applied| applied.outcome != Outcome::Unchanged);
+        if let Some(applied) = changed.find(|applied| is_cause(&applied.resource)) {
+            applied.changes.push(format!("warning: {lost}"));
+        }
+    }
+}
+
+/// Adds a warning to each model whose moved aliases evict revisions. The bindings that follow them need not
+/// be in the report.
+fn warn_of_alias_evictions(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for applied in report.iter_mut().filter(|applied| applied.resource.kind == ModelSpec::KIND) {
+        applied.changes.extend(after.alias_eviction_warning(before, &applied.resource.name));
+    }
+}
+
+/// Adds each warning to the changed binding, or else to the model whose alias it follows.
+fn warn_of_mixed_vectors(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for mixed in mixed_vectors(before, after) {
+        let is_cause = |Resource { kind, name, .. }: &Resource| match kind.as_str() {
+            BindingSpec::KIND => *name == mixed.binding.name,
+            ModelSpec::KIND => Some(name.as_str()) == mixed.binding.spec.model_name(),
+            _ => false,
+        };
+        if let Some(applied) = report.iter_mut().rfind(|applied| is_cause(&applied.resource)) {
+            applied.changes.push(mixed.to_string());
+        }
+    }
+}
+
+/// A resource as the audit log names it.
+fn subject(kind: &dyn ResourceKind, name: &str) -> String {
+    format!("{} {}", kind.name(), shown_name(name))
+}
+
+/// One act for each resource.
+fn begin_acts(caller: &Caller, set: &ChangeSet, dry_run: bool) -> Result<Vec<Act>> {
+    let mode = if dry_run { "dry run of " } else { "" };
+    let acts = set.entries()?.into_iter().map(|(kind, definition)| {
+        let detail = kind.audit_detail(definition).map(|detail| format!(": {detail}")).unwrap_or_default();
+        caller.act(APPLY, &format!("{mode}{}{detail}", subject(kind, &definition.name)))
+    });
+    Ok(acts.collect())
+}
+
+/// Draws a token for each definition whose kind issues them. The set gets only their digests.
+fn issue_tokens(set: &mut ChangeSet) -> Result<Vec<Option<AccessToken>>> {
+    let mut tokens = Vec::new();
+    for definition in &mut set.definitions {
+        let token = kind_named(&definition.kind)?.info().issues_token.then(random_token).transpose()?;
+        definition.token = token.as_ref().map(AccessToken::digest);
+        tokens.push(token);
+    }
+    Ok(tokens)
+}

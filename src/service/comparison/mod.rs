@@ -1,6 +1,0 @@
-//! Comparisons of a binding's candidate with its stable revision, over all nodes.
-
-mod backtest;
-mod live;
-
-pub(super) use live::serve;

@@ -1,0 +1,76 @@
+//! The comparison on live writes: the sum of the nodes' shadows.
+
+use embergrid_api::{admin::Compare, report::comparison::Comparison};
+use embergrid_base::row::Expiry;
+use embergrid_core::comparison::{Pairing, Summary};
+use embergrid_net::{Call, Lane, Net};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    access::{Context, Handle},
+    peers::CALL_TIMEOUT,
+    service::Service,
+};
+
+/// Asks a node for its summary of a candidate.
+#[derive(Debug, Serialize, Deserialize)]
+struct ShadowSummary {
+    binding: String,
+    revision: u32,
+    window_us: u64,
+}
+
+impl Call for ShadowSummary {
+    const NAME: &'static str = "server.shadow_summary";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Summary;
+}
+
+impl ShadowSummary {
+    fn answer(&self, grid: &Grid) -> Result<Summary> {
+        let summary = grid.shadow_summary(&self.binding, self.revision, self.window_us);
+        summary.ok_or_else(|| Error::unavailable("it does not have this candidate"))
+    }
+}
+
+impl Handle<Compare> for Service {
+    async fn handle(
+        &self,
+        cx: &mut Context,
+        Compare { binding: name, since }: Compare,
+    ) -> Result<Comparison> {
+        let window_ms = since
+            .as_deref()
+            .map_or(Ok(u64::MAX), Expiry::parse_age_ms)
+            .map_err(|error| error.within("since"))?;
+        let map = self.map(&cx.catalog.binding(&name)?.spec.map)?;
+        let candidate = map.candidate.as_ref().filter(|candidate| *candidate.name == *name);
+        let (candidate, pairing) = candidate.zip(Pairing::live(&map)).ok_or_else(|| {
+            Error::conflict(format!("the binding `{name}` has no candidate"))
+                .hint(format!("`embergrid binding shadow {name}` adds one"))
+        })?;
+        let request = ShadowSummary {
+            binding: name,
+            revision: candidate.revision,
+            window_us: window_ms.saturating_mul(1_000),
+        };
+        let (parts, warnings) =
+            self.grid.gather(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
+        let mut sum = Summary::default();
+        parts.iter().for_each(|(_, part)| sum.merge(part));
+        let mut report = pairing.report(&sum);
+        report.warnings.extend(warnings);
+        Ok(report)
+    }
+}
+
+/// Answers other nodes from now on.
+pub(crate) fn serve(grid: &Grid, net: &Net) {
+    let grid = grid.downgrade();
+    net.answer(move |_, request: ShadowSummary| {
+        let grid = grid.upgrade();
+        async move { request.answer(&grid?) }
+    });
+}
