@@ -6,6 +6,9 @@
 //! SIGIR 2015, and "Exploiting CPU SIMD Extensions to Speed-up Document Scoring with Tree Ensembles", SIGIR
 //! 2016). The cost grows with the number of leaves, whereas a descent's grows with the depth: it pays off
 //! with 512-bit vectors and at most [`LEAVES`] leaves.
+//!
+//! In batches of 64 rows, boosted models of 100 to 200 trees run 1.4 to 2.1 times as fast with it as with the
+//! binned kernel that would replace it (see "Two specialised kernels" in `benches/README.md`).
 
 #![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "AVX-512 exists only on x86-64"))]
 

@@ -1,4 +1,8 @@
 //! Conv with 3x3 filters and stride 1, the common case in image models, computed in 2x2 output tiles.
+//!
+//! Compared with the general kernel for packed filters, it runs a layer of 64 to 256 channels about twice as
+//! fast, and one image through ResNet-18 1.3 times as fast (see "Two specialised kernels" in
+//! `benches/README.md`).
 
 mod direct;
 mod layout;
