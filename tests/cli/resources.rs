@@ -1,4 +1,4 @@
-//! `apply`, `get` and `delete`.
+//! `apply`, `get` and `delete`, and the forms of resource files.
 
 use std::{fs, io::Write, process::Stdio};
 
@@ -56,4 +56,42 @@ fn a_directory_is_applied_printed_and_applied_again() {
     assert_eq!(node.run(&["delete", "map", "screening", "--yes"]).refusal(1)["class"], "conflict");
     node.run(&["delete", "map", "cache", "--yes"]).json();
     assert_eq!(node.run(&["get", "map", "cache"]).refusal(1)["class"], "not_found");
+}
+
+#[test]
+fn commands_for_one_resource_take_a_table_or_a_shorthand() {
+    const MAP: &str = "key = { name = 'id', type = 'i64' }\nscores = [{ name = 'verdict', type = 'str' }]\n\
+        columns = [{ name = 'amount', type = 'f64' }]\n";
+    const BINDING: &str = "map = 'orders'\ndecision = { column = 'verdict', otherwise = 'pass', fallback = 'stop', \
+        rules = [{ name = 'large', when = 'amount > 9', then = 'stop' }] }\n";
+    const CREATE: &[&str] = &["map", "create", "orders", "--schema"];
+    const APPLY: &[&str] = &["binding", "apply"];
+    let node = Node::start(&[]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let with_file = |command: &[&str], text: &str| {
+        fs::write(&file, text).unwrap();
+        node.run(&[command, &[file.path().to_str().unwrap()]].concat())
+    };
+    let map = format!("[map.orders]\n{MAP}");
+    let binding = format!("[binding.limit]\n{BINDING}");
+
+    assert_eq!(with_file(CREATE, &map).json()["outcome"], "created");
+    assert_eq!(with_file(CREATE, &format!("map = 'orders'\n{MAP}")).json()["outcome"], "unchanged");
+    for text in [binding.clone(), format!("name = 'limit'\n{BINDING}")] {
+        assert_eq!(with_file(APPLY, &text).json()["resource"]["status"]["revision"], 1);
+    }
+
+    let both = format!("{map}{binding}");
+    assert_eq!(
+        with_file(CREATE, &both).refusal(1)["message"],
+        "schema:5: expected only the map `orders`, got the binding `limit` too"
+    );
+    assert_eq!(
+        with_file(APPLY, &map).refusal(1)["message"],
+        "binding:1: expected a binding, got the map `orders`"
+    );
+
+    // A candidate's file may have other resources of any kind.
+    let candidate = both.replace("amount > 9", "amount > 5") + "[user.nobody]\ngrants = []\n";
+    with_file(&["binding", "shadow", "limit", "--file"], &candidate).json();
 }

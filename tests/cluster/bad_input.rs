@@ -102,7 +102,7 @@ async fn a_map_that_is_not_there_is_named_with_its_nearest() {
     let different = node::PAYMENTS.replace("\"country\", type = \"str\"", "\"country\", type = \"i64\"");
     assert_eq!(client.create_map("payments", Some(&different)).await.unwrap_err().class, Class::Conflict);
     let error = client.create_map("other", Some(node::PAYMENTS)).await.unwrap_err();
-    assert_eq!(error.message, "schema: expected the map `other`, got the map `payments`");
+    assert_eq!(error.message, "schema:3: expected the map `other`, got the map `payments`");
 
     client.drop_map("payments").await.unwrap();
     let error = map.put_raw(1, Bytes::new()).await.unwrap_err();

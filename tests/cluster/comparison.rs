@@ -82,7 +82,7 @@ async fn shadows_and_backtests_add_up_over_the_nodes() {
     let backtest = || Backtest { binding: BINDING.into(), ..Default::default() };
     let with_map = shadow("[map.m]\n[binding.other]".into());
     let refused = client.call(with_map).await.unwrap_err();
-    assert!(refused.message.contains("expected only a binding, got `map`"), "{refused}");
+    assert!(refused.message.contains("got the binding `other`"), "{refused}");
     let fails_on_tenths = stable.replace("coalesce(mean_texture, 19.3)", "20 + 1 / (__key % 10)");
     control(&cluster, &client, shadow(fails_on_tenths.clone())).await;
 

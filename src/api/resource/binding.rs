@@ -13,9 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Named, Spec, SpecError, Syntax,
     decision::DecisionSpec,
-    declarations,
-    file::parse_one,
-    map::MapSpec,
+    file::{self, parse_one, select},
     model::check_alias,
     reasons::ReasonsSpec,
     rollout::{CandidateStatus, RolloutSpec},
@@ -104,15 +102,12 @@ impl BindingFile {
         parse_one(place, text, Self::checked)
     }
 
-    /// As [`parse`](Self::parse), but a file with the binding `name` may also have maps and other bindings,
-    /// which are not read.
-    pub fn pick(place: &str, text: &str, name: &str) -> Result<Self> {
+    /// Parses and checks the binding `name` of a file. The file may also have other resources of the given
+    /// `kinds`, which are not read.
+    pub fn pick(place: &str, text: &str, name: &str, kinds: &[Syntax]) -> Result<Self> {
         let document = Document::new(place, text)?;
-        let declared = declarations(&document, &[Syntax::of::<MapSpec>(), Syntax::of::<BindingSpec>()], None);
-        match declared.iter().flatten().find(|one| one.kind == BindingSpec::KIND && one.name == name) {
-            Some(binding) => binding.read(Self::checked),
-            None => Self::parse(place, text),
-        }
+        let target = file::Target::new(BindingSpec::KIND, Some(name));
+        select(&document, kinds, &target)?.selected.read(Self::checked)
     }
 
     fn checked(name: &str, spec: BindingSpec) -> std::result::Result<Self, SpecError> {

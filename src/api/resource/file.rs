@@ -7,6 +7,11 @@
 //!   it;
 //! - a shorthand: the spec of one resource, with its name under the kind's [`NAME_KEY`](Spec::NAME_KEY) or in
 //!   the [`Target`].
+//!
+//! A request for one resource, such as `map create`, has a [`Target`]. [`select`] finds that resource in any
+//! of the forms.
+
+use std::fmt;
 
 use embergrid_types::{Document, Error, Result, check_name, nearest, shown_name};
 use schemars::JsonSchema;
@@ -23,6 +28,9 @@ use super::Spec;
 
 /// The value of the key `format`, which a document may omit.
 pub(super) const FORMAT: u32 = 1;
+
+const NAMES_HINT: &str = "names given in a file and beside it must agree";
+const OWN_FILE_HINT: &str = "give each a file of its own, or apply all of them with `embergrid apply -f`";
 
 type Node<'a> = Spanned<DeValue<'a>>;
 
@@ -54,6 +62,10 @@ impl Target {
     /// A target that implies nothing about the spec.
     pub fn new(kind: &str, name: Option<&str>) -> Self {
         Target { kind: kind.to_owned(), name: name.map(str::to_owned), implied: Vec::new() }
+    }
+
+    fn matches(&self, declaration: &Declaration<'_>) -> bool {
+        declaration.kind == self.kind && self.name.as_ref().is_none_or(|name| *name == declaration.name)
     }
 }
 
@@ -135,6 +147,12 @@ pub struct Declaration<'a> {
     is_shorthand: bool,
 }
 
+impl fmt::Display for Declaration<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the {} `{}`", self.kind, self.name)
+    }
+}
+
 impl Declaration<'_> {
     /// Deserializes the spec, and passes it to `check` with the name. Errors name the file and the line.
     pub fn read<S: Spec, T>(
@@ -158,6 +176,20 @@ impl Declaration<'_> {
         }
         T::deserialize(ValueDeserializer::from(spec))
             .map_err(|error| self.locate(self.document.explain(&error), error.span().unwrap_or(0..0).start))
+    }
+
+    /// Adds the keys that the target implies to the spec, which may have them already with the same values.
+    fn add_implied_keys(&mut self, target: &Target) -> Result<()> {
+        let DeValue::Table(spec) = self.spec.get_mut() else { return Ok(()) };
+        for (key, value) in &target.implied {
+            let given = spec.entry(Spanned::new(0..0, key.clone().into()));
+            let given = given.or_insert_with(|| Spanned::new(0..0, DeValue::String(value.clone().into())));
+            if given.get_ref().as_str() != Some(value.as_str()) {
+                let error = Error::invalid(format!("expected `{key}` to be `{}`", shown_name(value)));
+                return Err(error.hint(NAMES_HINT).within(self.document.position(given.span().start)));
+            }
+        }
+        Ok(())
     }
 
     /// The offset of the value at `path`, or of its nearest ancestor that the document has.
@@ -188,34 +220,76 @@ impl Declaration<'_> {
 ///
 /// # Errors
 ///
-/// `Invalid` for a syntax error, an unknown kind, an invalid name, or a document that contradicts the target.
+/// `Invalid` for a syntax error, an unknown kind, an invalid name, or a document that lacks the target or
+/// declares more than it.
 pub fn declarations<'a>(
     document: &'a Document<'a>,
     kinds: &[Syntax],
     target: Option<&Target>,
 ) -> Result<Vec<Declaration<'a>>> {
-    let parser = Parser { document, kinds };
-    let mut root = document.root()?;
-    if let Some(format) = root.remove("format") {
-        parser.check_format(format)?;
-    }
-    if root.contains_key("file") && root.contains_key("version") {
-        let error = Error::invalid("expected resources, got the manifest of a model");
-        return Err(parser.at(0, error.hint("deploy its directory with `embergrid model deploy`")));
-    }
-    let mut declared = if root.contains_key("resources") {
-        parser.resource_list(root)?
-    } else if root.contains_key("spec") {
-        vec![parser.resource(table(root))?]
-    } else if let Some(syntax) = parser.shorthand_kind(&root, target)? {
-        vec![parser.shorthand(syntax, root, target)?]
-    } else {
-        parser.tables(root)?
+    let Some(target) = target else {
+        return Parser { document, kinds }.all(None);
     };
-    if let Some(target) = target {
-        impose(target, &mut declared).map_err(|error| error.within(document.position(0)))?;
+    let Selection { selected, others } = select(document, kinds, target)?;
+
+    // The caller applies the result. If the others were ignored, a misspelt `[map.paymnts.rolling]` would
+    // retire the rolling features of `payments` without a word.
+    if let Some(other) = others.first() {
+        let error = Error::invalid(format!("expected only {selected}, got {other} too"));
+        return Err(error.hint(OWN_FILE_HINT).within(document.position(other.offset)));
     }
-    Ok(declared)
+    Ok(vec![selected])
+}
+
+/// The resources of a document, divided by a [`Target`].
+pub(super) struct Selection<'a> {
+    /// The resource that the target means.
+    pub(super) selected: Declaration<'a>,
+    /// The remaining resources, in the order of the document.
+    others: Vec<Declaration<'a>>,
+}
+
+/// Finds the resource that a request for one resource means, in a document of any form. It is the only one
+/// with the target's kind and, if the target has a name, with that name.
+pub(super) fn select<'a>(
+    document: &'a Document<'a>,
+    kinds: &[Syntax],
+    target: &Target,
+) -> Result<Selection<'a>> {
+    let mut declared = Parser { document, kinds }.all(Some(target))?;
+    declared.sort_by_key(|declaration| declaration.offset);
+    let (mut matching, others): (Vec<_>, Vec<_>) =
+        declared.into_iter().partition(|declaration| target.matches(declaration));
+
+    if let [first, second, ..] = &matching[..] {
+        let message = format!("expected one {}, got `{}` and `{}`", first.kind, first.name, second.name);
+        return Err(Error::invalid(message).hint(OWN_FILE_HINT).within(document.position(second.offset)));
+    }
+    let Some(mut selected) = matching.pop() else {
+        return Err(target_not_found(document, target, &others));
+    };
+
+    selected.add_implied_keys(target)?;
+    Ok(Selection { selected, others })
+}
+
+/// The error for a document that declares `others`, but not the target.
+fn target_not_found(document: &Document<'_>, target: &Target, others: &[Declaration<'_>]) -> Error {
+    let kind = &target.kind;
+    let expected = match &target.name {
+        Some(name) => format!("the {kind} `{}`", shown_name(name)),
+        None => format!("a {kind}"),
+    };
+    let header_hint = format!("begin the {kind} with a line `[{kind}.NAME]`");
+
+    // A resource of the right kind is most likely the one that was meant.
+    let of_kind = others.iter().find(|other| other.kind == kind);
+    let (found, offset, hint) = match (of_kind, others.first()) {
+        (Some(other), _) => (other.to_string(), other.offset, NAMES_HINT.to_owned()),
+        (None, Some(other)) => (other.to_string(), other.offset, header_hint),
+        (None, None) => ("no resource".to_owned(), 0, header_hint),
+    };
+    Error::invalid(format!("expected {expected}, got {found}")).hint(hint).within(document.position(offset))
 }
 
 /// The error for a kind that is not among `known`.
@@ -233,6 +307,28 @@ struct Parser<'a, 'k> {
 }
 
 impl<'a> Parser<'a, '_> {
+    /// All resources of the document. `target` supplies the kind and the name that a shorthand omits.
+    fn all(&self, target: Option<&Target>) -> Result<Vec<Declaration<'a>>> {
+        let mut root = self.document.root()?;
+        if let Some(format) = root.remove("format") {
+            self.check_format(format)?;
+        }
+        if root.contains_key("file") && root.contains_key("version") {
+            let error = Error::invalid("expected resources, got the manifest of a model");
+            return Err(self.at(0, error.hint("deploy its directory with `embergrid model deploy`")));
+        }
+
+        if root.contains_key("resources") {
+            self.resource_list(root)
+        } else if root.contains_key("spec") {
+            Ok(vec![self.resource(table(root))?])
+        } else if let Some(syntax) = self.shorthand_kind(&root, target)? {
+            Ok(vec![self.shorthand(syntax, root, target)?])
+        } else {
+            self.tables(root)
+        }
+    }
+
     fn read<T: DeserializeOwned>(&self, node: Node<'a>) -> Result<T> {
         T::deserialize(ValueDeserializer::from(node)).map_err(|error| self.document.locate(&error))
     }
@@ -287,7 +383,15 @@ impl<'a> Parser<'a, '_> {
     fn tables(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
         let mut declared = Vec::new();
         for (kind, resources) in &root {
-            let syntax = self.syntax(kind.get_ref(), kind.span().start)?;
+            let syntax = match self.syntax(kind.get_ref(), kind.span().start) {
+                Ok(syntax) => syntax,
+                // For example `[rolling]`, as in a shorthand, where `[map.payments.rolling]` is meant.
+                Err(error) if is_section(resources) => {
+                    let header = format!("[KIND.NAME.{}]", shown_name(kind.get_ref()));
+                    return Err(error.hint(format!("a section's header names its resource: `{header}`")));
+                }
+                Err(error) => return Err(error),
+            };
             let named =
                 resources.get_ref().as_table().ok_or_else(|| self.expected_table(syntax.kind, resources))?;
             for (name, spec) in named {
@@ -331,17 +435,23 @@ impl<'a> Parser<'a, '_> {
     /// The kind of a shorthand; `None` if the document has another form.
     fn shorthand_kind(&self, root: &DeTable<'a>, target: Option<&Target>) -> Result<Option<Syntax>> {
         let value = |key: &str| root.get(key).map(Spanned::get_ref);
-        Ok(match target {
-            Some(target) if value(&target.kind).is_some_and(DeValue::is_table) => None,
-            Some(target) => Some(self.syntax(&target.kind, 0)?),
+        let Some(target) = target else {
             // The last one that matches, because a spec names its dependencies: a binding has the key `map`
             // too.
-            None => {
-                let is_named =
-                    |syntax: &&Syntax| syntax.name_key.and_then(value).is_some_and(DeValue::is_str);
-                self.kinds.iter().rfind(is_named).copied()
-            }
-        })
+            let is_named = |syntax: &&Syntax| syntax.name_key.and_then(value).is_some_and(DeValue::is_str);
+            return Ok(self.kinds.iter().rfind(is_named).copied());
+        };
+        let syntax = self.syntax(&target.kind, 0)?;
+
+        // A document with nothing but tables of other kinds is no shorthand either. `[map.m]`, given in place
+        // of a binding, would otherwise be refused for lacking the key `name`.
+        let has_table = |kind: &str| value(kind).is_some_and(DeValue::is_table);
+        let kind_tables = self.kinds.iter().filter(|syntax| has_table(syntax.kind)).count();
+        let has_only_kinds = !root.is_empty() && kind_tables == root.len();
+        if has_table(syntax.kind) || has_only_kinds {
+            return Ok(None);
+        }
+        Ok(Some(syntax))
     }
 
     fn shorthand(
@@ -367,33 +477,81 @@ fn missing(key: &str) -> Error {
     Error::invalid(format!("the key `{key}` is missing"))
 }
 
-/// Checks that the document declares the target and nothing else, and adds the implied keys to its spec.
-fn impose(target: &Target, declared: &mut [Declaration<'_>]) -> Result<()> {
-    const HINT: &str = "names given in a file and beside it must agree";
-    let count = declared.len();
-    let [one] = declared else {
-        return Err(Error::invalid(format!(
-            "expected one {}, got {count} resources",
-            shown_name(&target.kind)
-        )));
+/// Whether a top-level table has keys of its own, as `[rolling]` has. That of a kind has only resources.
+fn is_section(node: &Node<'_>) -> bool {
+    let Some(table) = node.get_ref().as_table() else { return false };
+    table.values().any(|value| !value.get_ref().is_table())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{binding::BindingSpec, map::MapSpec},
+        *,
     };
-    let name = target.name.as_ref().unwrap_or(&one.name);
-    if one.kind != target.kind || one.name != *name {
-        let kind = shown_name(&target.kind);
-        let name = shown_name(name);
-        return Err(Error::invalid(format!(
-            "expected the {kind} `{name}`, got the {} `{}`",
-            one.kind, one.name
-        ))
-        .hint(HINT));
+
+    const MAP: &str = "[map.m]\nkind = 'plain'\n";
+
+    fn kinds() -> [Syntax; 2] {
+        [Syntax::of::<MapSpec>(), Syntax::of::<BindingSpec>()]
     }
-    let DeValue::Table(spec) = one.spec.get_mut() else { return Ok(()) };
-    for (key, value) in &target.implied {
-        let given = spec.entry(Spanned::new(0..0, key.clone().into()));
-        let given = given.or_insert_with(|| Spanned::new(0..0, DeValue::String(value.clone().into())));
-        if given.get_ref().as_str() != Some(value.as_str()) {
-            return Err(Error::invalid(format!("expected `{key}` to be `{}`", shown_name(value))).hint(HINT));
+
+    fn refusal(text: &str, kind: &str, name: Option<&str>) -> String {
+        let document = Document::new("a.toml", text).unwrap();
+        declarations(&document, &kinds(), Some(&Target::new(kind, name))).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn a_table_and_a_shorthand_define_the_same() {
+        let shorthand = MapSpec::parse_file("a.toml", "map = 'm'\nkind = 'plain'").unwrap();
+        assert_eq!(MapSpec::parse_file("a.toml", MAP).unwrap(), shorthand);
+    }
+
+    #[test]
+    fn the_target_is_selected_by_kind_and_name() {
+        let document = Document::new("a.toml", "[map.b]\n[binding.b]\n[binding.a]").unwrap();
+        let selection = select(&document, &kinds(), &Target::new("binding", Some("b"))).unwrap();
+        assert_eq!(selection.selected.to_string(), "the binding `b`");
+
+        let others: Vec<_> = selection.others.iter().map(Declaration::to_string).collect();
+        assert_eq!(others, ["the map `b`", "the binding `a`"]);
+    }
+
+    #[test]
+    fn a_document_without_the_target_is_refused() {
+        assert_eq!(
+            refusal("[map]", "map", Some("m")),
+            "a.toml: expected the map `m`, got no resource (begin the map with a line `[map.NAME]`)"
+        );
+        assert_eq!(
+            refusal(&format!("format = 1\n{MAP}"), "binding", None),
+            "a.toml:2: expected a binding, got the map `m` (begin the binding with a line `[binding.NAME]`)"
+        );
+        for text in ["[binding.b]\n[map.m]", "kind = 'plain'\nmap = 'm'"] {
+            assert_eq!(
+                refusal(text, "map", Some("n")),
+                format!("a.toml:2: expected the map `n`, got the map `m` ({NAMES_HINT})")
+            );
         }
     }
-    Ok(())
+
+    #[test]
+    fn a_document_with_more_than_the_target_is_refused() {
+        assert_eq!(
+            refusal("[binding.b]\n\n[binding.a]", "binding", None),
+            format!("a.toml:3: expected one binding, got `b` and `a` ({OWN_FILE_HINT})")
+        );
+        assert_eq!(
+            refusal(&format!("{MAP}[binding.b]"), "map", Some("m")),
+            format!("a.toml:3: expected only the map `m`, got the binding `b` too ({OWN_FILE_HINT})")
+        );
+    }
+
+    #[test]
+    fn a_section_without_its_resource_is_refused() {
+        assert_eq!(
+            refusal(&format!("{MAP}[context]\ndeadline_ms = 5"), "map", Some("m")),
+            "a.toml:3: there is no kind `context` (a section's header names its resource: `[KIND.NAME.context]`)"
+        );
+    }
 }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::{
-    Applied, Json, Outcome, Source, Spec, Syntax, Target, declarations, map::MapSpec,
-};
+use embergrid_api::resource::{Applied, Json, Outcome, Source, Spec, Target, declarations, map::MapSpec};
 use embergrid_types::{
     CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
     cold_sort_by_key,
@@ -14,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     kind::{Kind, Need, ResourceKind},
-    kind_named, kinds, neighbours,
+    kind_named, neighbours, syntaxes,
 };
 use crate::{
     access::user::{User, UserId},
@@ -106,7 +104,7 @@ impl ChangeSet {
         check_bound("documents", sources.len(), MAX_APPLIED_RESOURCES)?;
         let documents = sources.iter().map(|source| Document::new(&source.place, &source.text));
         let documents = documents.collect::<Result<Vec<_>>>()?;
-        let syntaxes: Vec<Syntax> = kinds().iter().map(|kind| kind.syntax()).collect();
+        let syntaxes = syntaxes();
 
         let mut found = BTreeMap::new();
         let mut checked_bytes = 0;

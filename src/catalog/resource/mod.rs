@@ -81,6 +81,11 @@ pub fn kinds() -> &'static [&'static dyn ResourceKind] {
     &KINDS
 }
 
+/// The [`kinds`] as the parser of resource files needs them, in the same order.
+pub(crate) fn syntaxes() -> Vec<resource::Syntax> {
+    kinds().iter().map(|kind| kind.syntax()).collect()
+}
+
 /// The stored resources of all kinds that concern data. A backup has this struct whole.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Stored {

@@ -270,12 +270,12 @@ fn all_forms_of_a_document_give_the_same_definition() {
     ] {
         assert_eq!(parse(&[&text], target).unwrap(), expected, "{text}");
     }
-    for text in [format!("name = 'c'\n{keys}"), keys.replace("'m'", "'n'"), "[binding.b]\n[map.m]".to_owned()]
-    {
-        assert!(
-            parse(&[&text], Some(&target)).unwrap_err().message.starts_with("a.toml: expected"),
-            "{text}"
-        );
+    for (text, expected) in [
+        (format!("name = 'c'\n{keys}"), "a.toml:1: expected the binding `b`, got the binding `c`"),
+        (keys.replace("'m'", "'n'"), "a.toml:1: expected `map` to be `m`"),
+        ("[binding.b]\n[map.m]".to_owned(), "a.toml:2: expected only the binding `b`, got the map `m` too"),
+    ] {
+        assert_eq!(parse(&[&text], Some(&target)).unwrap_err().message, expected);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding apply cluster/screening.binding.toml")]
 pub(super) struct Apply {
-    /// The binding file (TOML).
+    /// The binding file (TOML): one table `[binding.NAME]`, or its keys alone with `name`.
     file: PathBuf,
     /// Accept a change after which a binding cannot be rolled back, or another model version fills a vector
     /// column.

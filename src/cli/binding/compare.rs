@@ -43,8 +43,7 @@ pub(super) struct Backtest {
     /// Test the stable revision with this model, as NAME@VERSION or NAME@ALIAS.
     #[arg(long, conflicts_with = "file")]
     model: Option<String>,
-    /// Test a binding file with the same name, map, mode and columns. Maps and other bindings in it are
-    /// ignored.
+    /// Test a binding file with the same name, map, mode and columns. Other resources in it are ignored.
     #[arg(long)]
     file: Option<PathBuf>,
     /// Compare with what was `served`, or with the `stable` revision, run on the rows again.

@@ -23,7 +23,7 @@ pub(super) struct Shadow {
     /// The stable revision with this model, as NAME@VERSION or NAME@ALIAS. An alias is resolved once.
     #[arg(long, group = "candidate")]
     model: Option<String>,
-    /// A binding file with the same name, map, mode and columns. Maps and other bindings in it are ignored.
+    /// A binding file with the same name, map, mode and columns. Other resources in it are ignored.
     #[arg(long, group = "candidate")]
     file: Option<PathBuf>,
     /// Act only if this is the stable revision, so that the candidate cannot undo a change that came between.

@@ -31,7 +31,7 @@ use crate::{
 pub(super) struct Create {
     /// The map's name; the file's must agree.
     map: String,
-    /// The schema file (TOML) of a feature map.
+    /// The schema file (TOML) of a feature map: one table `[map.NAME]`, or its keys alone.
     #[arg(long, value_name = "FILE")]
     schema: Option<PathBuf>,
     /// A plain map: values are opaque bytes.

@@ -253,7 +253,7 @@ fn candidates_and_canaries_that_do_not_fit_are_refused() {
     for (action, expected) in [
         (shadow_with("{ risk =", "{ other ="), "fills the columns `other`, `decision`"),
         (shadow_with("outputs", "mode = 'async'\noutputs"), "is async"),
-        (shadow_with("binding.screen", "binding.second"), "defines the binding `second`"),
+        (shadow_with("binding.screen", "binding.second"), "got the binding `second`"),
         (shadow_with("risk > 0.9", "ill"), "is a label"),
         (shadow_with("risk > 0.9", "size > 1"), "`size`"),
         (shadow_with(", fallback = 'review'", ""), "`fallback`"),

@@ -10,11 +10,11 @@ use embergrid_api::resource::{
     binding::{BindingFile, BindingSpec},
     rollout::{CandidateSource, CandidateStatus, Percent, RolloutAction, RolloutSpec},
 };
-use embergrid_types::{Error, Result, Timestamp, shown_name};
+use embergrid_types::{Error, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Binding;
-use crate::{command::Command, state::Catalog};
+use crate::{command::Command, resource::syntaxes, state::Catalog};
 
 /// A revision that is tried beside the stable one. A map has at most one, so that a difference has one cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,14 +158,9 @@ impl Binding {
             CandidateSource::Model(model) => {
                 Ok(BindingSpec { model: Some(model.clone()), ..self.spec.clone() })
             }
-            CandidateSource::File(text) => match BindingFile::pick("the candidate's file", text, &self.name)?
-            {
-                file if file.name == self.name => Ok(file.spec),
-                file => {
-                    Err(Error::invalid(format!("the file defines the binding `{}`", shown_name(&file.name)))
-                        .hint(format!("a candidate has the name of its binding: `{}`", self.name)))
-                }
-            },
+            CandidateSource::File(text) => {
+                Ok(BindingFile::pick("the candidate's file", text, &self.name, &syntaxes())?.spec)
+            }
         }
     }
 }
