@@ -162,4 +162,12 @@ fn init_keeps_the_rules_of_the_binding_that_it_replaces() {
     fs::write(path("b/people.binding.toml"), unfit).unwrap();
     let pinned = init("b");
     assert_eq!((pinned["model"].as_str(), &pinned["decision"]), (Some("risk@4"), &decided["decision"]));
+
+    // The rules are also appended to a file of the form `[binding.NAME]`.
+    let table =
+        "[binding.people]\nmap = 'people'\nmodel = 'risk@champion'\noutputs.prediction = 'prediction'\n";
+    fs::create_dir(path("c")).unwrap();
+    fs::write(path("c/people.binding.toml"), table).unwrap();
+    assert_eq!(init("c")["decision"], decided["decision"]);
+    assert!(read("c/people.v5.binding.toml").contains("\n[binding.people.decision]\n"));
 }

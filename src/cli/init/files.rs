@@ -27,6 +27,7 @@ use super::{
 /// The inputs from which the files are rendered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sketch<'a> {
+    /// The map's name. It has been checked, so a TOML header can have it without quotes.
     pub(super) map: &'a str,
     pub(super) model: &'a str,
     pub(super) model_bytes: &'a [u8],
@@ -90,12 +91,11 @@ impl Sketch<'_> {
         let spec = self.existing.spec.as_ref();
         let table = self.table;
         let mut text = format!(
-            "# The map `{}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
-             format = 1\nmap = {}\nkind = \"feature\"\n",
-            self.map,
+            "# The map `{map}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
+             format = 1\n\n[map.{map}]\nkind = \"feature\"\n",
             table.rows,
             self.rows.display(),
-            literal(self.map)
+            map = self.map,
         );
         if table.key.is_generated() {
             let _ =
@@ -127,7 +127,7 @@ impl Sketch<'_> {
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
         }
         text.push_str("]\n");
-        text.extend(spec.map(derived_text));
+        text.extend(spec.map(|spec| derived_text(self.map, spec)));
         text
     }
 
@@ -241,7 +241,7 @@ fn column_line(column: &ColumnSpec) -> String {
 }
 
 /// The computed columns, the rolling features and the context of a map, as the end of its schema file.
-fn derived_text(spec: &MapSpec) -> String {
+fn derived_text(map: &str, spec: &MapSpec) -> String {
     let mut text = String::new();
     if !spec.computed.is_empty() {
         text.push_str("computed = [\n");
@@ -251,8 +251,9 @@ fn derived_text(spec: &MapSpec) -> String {
         }
         text.push_str("]\n");
     }
-    let rolling = spec.rolling.as_ref().and_then(|rolling| toml_section("rolling", &Json::of(rolling)).ok());
-    let context = spec.context.as_ref().and_then(|context| toml_section("context", &Json::of(context)).ok());
+    let section = |name: &str, value: Json| toml_section(&format!("map.{map}.{name}"), &value).ok();
+    let rolling = spec.rolling.as_ref().and_then(|rolling| section("rolling", Json::of(rolling)));
+    let context = spec.context.as_ref().and_then(|context| section("context", Json::of(context)));
     text.extend(rolling.into_iter().chain(context).map(|section| format!("\n{section}")));
     text
 }

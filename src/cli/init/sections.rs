@@ -34,11 +34,20 @@ pub(super) fn carry_over(sketch: &Sketch<'_>, binding: Document) -> Result<Docum
     if lacking.is_empty() {
         return Ok(binding);
     }
+
+    // The sections follow the form of the file: `[binding.NAME.decision]`, or `[decision]` in a shorthand.
+    let prefix = if has_header(&binding.text) { format!("binding.{}.", own.name) } else { String::new() };
     let mut text = binding.text;
     for (name, section) in &lacking {
-        text += &format!("\n# Kept from the binding's earlier definition.\n{}", toml_section(name, section)?);
+        text.push_str("\n# Kept from the binding's earlier definition.\n");
+        text.push_str(&toml_section(&format!("{prefix}{name}"), section)?);
     }
     Ok(Document { path: sketch.path(sketch.map, "binding.toml"), text, is_new: true })
+}
+
+/// Whether a binding file has its keys in a table `[binding.NAME]`.
+fn has_header(text: &str) -> bool {
+    text.parse::<toml::Table>().is_ok_and(|root| root.contains_key("binding"))
 }
 
 fn sections(spec: &BindingSpec) -> Result<BTreeMap<String, Json>> {

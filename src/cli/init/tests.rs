@@ -244,6 +244,7 @@ fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) 
 fn the_files_say_what_their_readers_read() {
     let (_dir, written) = write(ROWS, 3);
     let read = |at: usize| std::fs::read_to_string(&written[at]).unwrap();
+    assert!(read(0).contains("\n[map.things]\n"), "{}", read(0));
     let file = MapSpec::parse_file("s", &read(0)).unwrap();
     assert_eq!(
         (file.map.as_str(), file.key_name.as_deref(), file.key_kind),
