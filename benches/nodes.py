@@ -89,7 +89,7 @@ class Cluster:
         self.run("model", "deploy", model, ROOT / f"models/{model}/1", "--alias", "champion")
         text, binding = (ROOT / f"{definitions}.binding.toml").read_text(), self.directory / "binding.toml"
         if deadline_ms is not None:
-            text = f"deadline_ms = {deadline_ms}\n" + re.sub(r"(?m)^deadline_ms.*$", "", text)
+            text = re.sub(r"(?m)^deadline_ms.*$", f"deadline_ms = {deadline_ms}", text)
         binding.write_text(text)
         self.run("binding", "apply", binding)
 

@@ -8,12 +8,12 @@ AMOUNTS = ["amount", "sum_1h", "sum_24h", "sum_7d", "max_7d"]
 #: Almost every payment passes all of them.
 RULES = [f"fraud > 0.99 and {AMOUNTS[at % 5]} > {500 + at} or {AMOUNTS[(at + 1) % 5]} > {20_000 + at}" for at in range(20)]
 DECISION = """
-[decision]
+[binding.fraud.decision]
 column = "decision"
 rule_column = "rule"
 otherwise = "approve"
 fallback = "review"
-""" + "".join(f'[[decision.rules]]\nname = "r{at}"\nwhen = "{rule}"\nthen = "decline"\n' for at, rule in enumerate(RULES))
+""" + "".join(f'[[binding.fraud.decision.rules]]\nname = "r{at}"\nwhen = "{rule}"\nthen = "decline"\n' for at, rule in enumerate(RULES))
 
 
 def serve_payments(cluster, parts, sizes, deadline_ms):

@@ -50,7 +50,7 @@ impl Payments {
     pub(crate) fn bind(node: &Server) {
         let text = std::fs::read_to_string("cluster/payments-precomputed.binding.toml").expect("the binding");
         let mut binding: toml::Table = text.parse().expect("TOML");
-        binding["deadline_ms"] = 5_000.into();
+        binding["binding"]["fraud"]["deadline_ms"] = 5_000.into();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("payments.binding.toml");
         std::fs::write(&file, binding.to_string()).expect("a temporary file");

@@ -50,7 +50,7 @@ def select(path: str, expressions: list[str]) -> numpy.ndarray:
 
 
 features = tomllib.loads((HERE / "1" / "manifest.toml").read_text())["inputs"][0]["features"]
-bound = tomllib.loads((HERE.parents[1] / "cluster" / "payments.binding.toml").read_text())["features"]
+bound = tomllib.loads((HERE.parents[1] / "cluster" / "payments.binding.toml").read_text())["binding"]["fraud"]["features"]
 table = select(sys.argv[1], [bound.get(name, name) for name in features] + ["is_fraud"])
 rows, targets = table[:, :-1], table[:, -1].astype(numpy.int64)
 

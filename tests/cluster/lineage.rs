@@ -30,7 +30,7 @@ async fn every_node_tells_where_a_score_comes_from_or_why_it_is_null() {
     client.deploy(model()).await.unwrap();
     let binding = text("cluster/screening.binding.toml")
         .replace("mode = \"sync\"", "mode = \"async\"")
-        .replace("[features]", "[features]\nmean_radius = 'nullif(mean_radius, 0)'");
+        .replace(".features]", ".features]\nmean_radius = 'nullif(mean_radius, 0)'");
     client.apply_binding(&binding).await.unwrap();
     let map = client.map("screening").await.unwrap();
     let what = Subscribe { kinds: vec![EventKind::Updated], ..Subscribe::default() };

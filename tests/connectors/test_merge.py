@@ -14,9 +14,9 @@ from source_faults import NODE_FAULTS, kill_the_reader, until_flowing
 
 # A busy machine must not make a write miss its reads.
 CONTEXT = """
-[context]
+[map.payments.context]
 deadline_ms = 60000
-[[context.windows]]
+[[map.payments.context.windows]]
 entity = "merchant"
 features = [{ name = "at_merchant", agg = "count", over = "90d" }]
 """

@@ -6,10 +6,12 @@ from harness import ROOT
 
 def test_the_pipeline_has_the_map_and_the_binding_of_their_own_files():
     pipeline, schema, binding = (tomllib.loads((ROOT / f"cluster/payments.{name}.toml").read_text()) for name in ("pipeline", "schema", "binding"))
+    schema = schema["map"]["payments"]
+    binding = binding["binding"]["fraud"]
     # The pipeline only scores.
     del binding["decision"], binding["reasons"]
     schema["scores"] = [score for score in schema["scores"] if score["name"] in binding["outputs"]]
     # Its source must keep the label.
     schema["columns"][-1]["label"] = True
-    assert schema == {"format": 1, "map": "payments", **pipeline["map"]["payments"]}
-    assert binding == {"format": 1, "name": "fraud", **pipeline["binding"]["fraud"]}
+    assert schema == pipeline["map"]["payments"]
+    assert binding == pipeline["binding"]["fraud"]

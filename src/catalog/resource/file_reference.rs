@@ -24,8 +24,12 @@ fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
         .map(|(at, _)| (at + 1 + text[at + 1..].find('\n').unwrap(), format!("\n{UNKNOWN}")));
     let mut keys = Vec::new();
     for (at, unknown) in tables.chain(headers).chain([(0, format!("{UNKNOWN}\n"))]) {
-        let refused = read(&format!("{}{unknown}{}", &text[..at], &text[at..])).map_err(|error| error.hint);
-        let Err(Some(hint)) = refused else { continue };
+        let Err(error) = read(&format!("{}{unknown}{}", &text[..at], &text[at..])) else { continue };
+        // Above the first `[KIND.NAME]`, the key is refused as a kind.
+        if !error.message.contains("there is no key") {
+            continue;
+        }
+        let hint = error.hint.unwrap_or_default();
         keys.extend(hint.split('`').skip(1).step_by(2).map(str::to_owned));
     }
     keys
@@ -47,7 +51,7 @@ fn reference_of_files() {
         let text = examples.concat();
         assert!(keys.len() > 5, "{of}: {keys:?}");
         for key in keys {
-            let is_shown = [format!("{key} = "), format!("[{key}]"), format!(".{key}]]")]
+            let is_shown = [format!("{key} = "), format!("[{key}]"), format!(".{key}]")]
                 .iter()
                 .any(|shown| text.contains(shown));
             assert!(is_shown, "the example of a {of} lacks `{key}`");

@@ -21,7 +21,8 @@ const MANIFEST: &str =
 const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.schema.toml"));
 const BINDING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.binding.toml"));
-const SHORT_ROLLOUT: &str = "[rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
+const SHORT_ROLLOUT: &str =
+    "[binding.fraud.rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
 const MODEL: (&str, &[u8]) = version_file!("model.ubj");
 const SAMPLES: [(&str, &[u8]); 2] =
     [version_file!("test_data_set_0/input_0.pb"), version_file!("test_data_set_0/output_0.pb")];
@@ -61,8 +62,13 @@ pub(super) async fn deploy(client: &Client) -> Result<Map> {
 
 /// As [`deploy`], but payments expire after `ttl`, and a guarded rollout is short enough to be watched.
 pub(super) async fn deploy_for_analysts(client: &Client, ttl: Duration) -> Result<Map> {
-    deploy_with(client, &format!("ttl = '{}s'\n{SCHEMA}", ttl.as_secs()), &[BINDING, SHORT_ROLLOUT].concat())
-        .await
+    deploy_with(client, &expiring_schema(ttl), &[BINDING, SHORT_ROLLOUT].concat()).await
+}
+
+/// The schema with a `ttl`. The key follows the map's header, because the file ends within a section.
+fn expiring_schema(ttl: Duration) -> String {
+    const HEADER: &str = "[map.payments]";
+    SCHEMA.replace(HEADER, &format!("{HEADER}\nttl = '{}s'", ttl.as_secs()))
 }
 
 async fn deploy_with(client: &Client, schema: &str, binding: &str) -> Result<Map> {
@@ -94,7 +100,18 @@ pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
 mod tests {
     use std::{fs, path::Path};
 
+    use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
+
     use super::*;
+
+    #[test]
+    fn the_settings_for_analysts_reach_the_map_and_the_binding() {
+        let map = MapSpec::parse_file("schema", &expiring_schema(Duration::from_secs(7))).expect("a map");
+        assert_eq!(map.expiry.ttl_ms, Some(7_000));
+
+        let binding = BindingFile::parse("binding", &[BINDING, SHORT_ROLLOUT].concat()).expect("a binding");
+        assert!(binding.spec.rollout.is_some());
+    }
 
     #[test]
     fn every_golden_sample_is_in_the_binary() {
