@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use embergrid_telemetry::LaneMetrics;
 use embergrid_types::{Error, NodeId, Result, codec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -16,7 +17,6 @@ use super::{
     refusal::Refusal,
     stream::{Messages, write},
 };
-use crate::telemetry::LaneMetrics;
 
 /// The longest header of a call, in bytes.
 const MAX_HEAD_BYTES: usize = 256;

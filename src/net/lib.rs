@@ -1,5 +1,4 @@
-//! QUIC and TCP between nodes, a node's metrics ([`telemetry`]), and its requests to other servers
-//! ([`http_client`]).
+//! QUIC and TCP between nodes, and a node's requests to other servers ([`http_client`]).
 //!
 //! # Connections
 //! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel
@@ -65,7 +64,6 @@ mod socket;
 mod start;
 mod stream;
 mod tcp;
-pub mod telemetry;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use embergrid_telemetry::LaneMetrics;
 use embergrid_types::Error;
 use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
@@ -16,7 +17,6 @@ use super::{
     shared::Shared,
     stream::{Messages, write},
 };
-use crate::telemetry::LaneMetrics;
 
 /// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
 /// itself, and the copy of a partition is a long stream.

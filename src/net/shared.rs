@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, future::Future, net::SocketAddr, sync::Arc};
 
+use embergrid_telemetry::{LaneMetrics, Metrics};
 use embergrid_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 use quinn::{ClientConfig, Connection, Endpoint};
@@ -19,7 +20,6 @@ use super::{
     refusal::{Reason, Refusal},
     remotes::Remotes,
 };
-use crate::telemetry::{LaneMetrics, Metrics};
 
 /// A connected peer.
 #[derive(Clone, Debug, PartialEq, Eq)]

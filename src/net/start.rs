@@ -2,6 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
+use embergrid_telemetry::{LaneMetrics, Metrics};
 use embergrid_types::{Error, Incarnation, NodeId, Result, codec};
 use quinn::{Connection, VarInt};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -22,7 +23,6 @@ use super::{
     shared::{Parts, Seen, Shared},
     tcp, transport,
 };
-use crate::telemetry::{LaneMetrics, Metrics};
 
 /// The time in which peers should acknowledge the shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);

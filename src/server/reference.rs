@@ -6,8 +6,8 @@ use axum::response::IntoResponse;
 use embergrid_base::row::{MAX_COLUMNS, MAX_ROW_BYTES};
 use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
 use embergrid_definitions::expr::MAX_ROW_STEPS;
-use embergrid_net::telemetry::{Metrics, Outcome};
 use embergrid_node::sandbox;
+use embergrid_telemetry::{Metrics, Outcome};
 use embergrid_types::{Class, Error, MAX_DOCUMENT_BYTES, MAX_KEY_BYTES};
 use expect_test::expect_file;
 

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use embergrid_net::telemetry::cpu_us;
+use embergrid_telemetry::cpu_us;
 use embergrid_types::{Error, Result};
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;

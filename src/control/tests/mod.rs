@@ -22,7 +22,9 @@ use embergrid_catalog::{
     Catalog, Command, ElementKind, InputSignature, ModelKind, ModelVersion, NullPolicy, OutputRole,
     OutputSignature, Response,
 };
-use embergrid_net::{self as net, Net, telemetry::Metrics};
+use embergrid_net as net;
+use embergrid_net::Net;
+use embergrid_telemetry::Metrics;
 use embergrid_types::{Digest, NodeId, Result};
 
 use super::{Admission, Control, DEAD_AFTER, FirstAdministrator, Leadership, Options, Started};

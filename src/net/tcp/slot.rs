@@ -2,6 +2,7 @@
 
 use std::{future::poll_fn, io, sync::Arc, time::Duration};
 
+use embergrid_telemetry::LaneMetrics;
 use embergrid_types::Backoff;
 use parking_lot::Mutex;
 use quinn::Connection;
@@ -18,7 +19,6 @@ use crate::{
     outbox::{Outbox, Pushed},
     receive::Receiver,
     refusal::{Reason, Refusal},
-    telemetry::LaneMetrics,
 };
 
 /// The longest delay before a slot is dialled again. Only a connection that has lasted as long resets the

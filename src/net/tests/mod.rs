@@ -9,10 +9,10 @@ mod warnings;
 
 use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
+use embergrid_telemetry::Metrics;
 use embergrid_types::{Incarnation, NodeId};
 
 use super::{Lane, Net, Options};
-use crate::telemetry::Metrics;
 
 const SECRET: &[u8] = b"a secret of the tests";
 const CLUSTER: u64 = 77;

@@ -14,7 +14,8 @@ use embergrid_core::{
     partition::{Account, View},
     worker::{Primaries, RecentWrites},
 };
-use embergrid_net::{Net, telemetry::Metrics};
+use embergrid_net::Net;
+use embergrid_telemetry::Metrics;
 use embergrid_types::{
     CatalogVersion, Class, Error, Key, MapId, NodeId, PartitionId, PlacementVersion, Result, Timestamp,
 };

@@ -2,7 +2,7 @@
 
 use embergrid_core::partition::{Backlog, MapView};
 use embergrid_definitions::{enrich::Incident, expr::mask_literals};
-use embergrid_net::telemetry::{EnrichedMap, EnrichmentMetrics};
+use embergrid_telemetry::{EnrichedMap, EnrichmentMetrics};
 
 use super::Grid;
 

@@ -10,7 +10,7 @@ use embergrid_core::{
     binding::{Compiled, Decision},
     partition::Decided,
 };
-use embergrid_net::telemetry::{BindingMetrics, Counter, Metrics, ModelMetrics, Outcome};
+use embergrid_telemetry::{BindingMetrics, Counter, Metrics, ModelMetrics, Outcome};
 use embergrid_types::{BindingId, Error, Result};
 use parking_lot::RwLock;
 

@@ -1,7 +1,7 @@
 //! Reads the committed rows of the partitions that this node leads, on the caller's thread.
 
 use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
-use embergrid_net::telemetry::MapUsage;
+use embergrid_telemetry::MapUsage;
 use embergrid_types::{JoinId, Key, MapId, PartitionId, Result};
 use smallvec::SmallVec;
 

@@ -19,7 +19,8 @@ use embergrid_core::{
     store::Reader,
     worker::{Forward, Input, Primaries, Proposed},
 };
-use embergrid_net::{Net, telemetry::Metrics};
+use embergrid_net::Net;
+use embergrid_telemetry::Metrics;
 use embergrid_types::{CatalogVersion, Error, NodeId, PartitionId, PlacementVersion, Result};
 use parking_lot::Mutex;
 use tokio::{

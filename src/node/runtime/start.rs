@@ -18,7 +18,9 @@ use embergrid_core::{
     worker::{Primaries, Worker},
 };
 use embergrid_definitions::expr::TURN_STEPS;
-use embergrid_net::{self as net, Net, telemetry::Metrics};
+use embergrid_net as net;
+use embergrid_net::Net;
+use embergrid_telemetry::Metrics;
 use embergrid_types::{Error, Result, Timestamp};
 use futures_util::future::BoxFuture;
 use tokio::{

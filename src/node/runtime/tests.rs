@@ -15,7 +15,7 @@ use embergrid_core::{
     feed::{EventKind, EventKinds},
     partition::{Op, Origin, PutMode, Request},
 };
-use embergrid_net::telemetry::Metrics;
+use embergrid_telemetry::Metrics;
 use embergrid_types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
 use tokio::sync::oneshot;
 

@@ -11,8 +11,8 @@ use embergrid_api::report::job::JobState;
 use embergrid_catalog::{
     Catalog, ClusterHealth, Configuration, Health, Holdup, Job, Map, NodeState, supervisor::Headroom,
 };
-use embergrid_net::telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
 use embergrid_node::runtime::Grid;
+use embergrid_telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
 use embergrid_types::{CatalogVersion, NodeId, PartitionId, Result};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -15,11 +15,11 @@ use embergrid_core::{
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
-use embergrid_net::telemetry::{Kind, MapLabel, Outcome, Tally};
 use embergrid_node::{
     budget::{Reservation, Tenant},
     runtime::{Connection, Grid, Reply},
 };
+use embergrid_telemetry::{Kind, MapLabel, Outcome, Tally};
 use embergrid_types::{Class, Error, Key, MapId, PartitionId, Result};
 use slab::Slab;
 

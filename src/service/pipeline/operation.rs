@@ -11,8 +11,8 @@ use embergrid_client::wire::{
 };
 use embergrid_core::partition::{MapView, Op, Origin, PutMode, Request, Ttl, View};
 use embergrid_definitions::expr::Update;
-use embergrid_net::telemetry::Kind;
 use embergrid_node::runtime::Grid;
+use embergrid_telemetry::Kind;
 use embergrid_types::{
     Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, WindowKey,
 };

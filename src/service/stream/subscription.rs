@@ -5,8 +5,8 @@ use std::sync::Arc;
 use embergrid_catalog::{Action, supervisor::MemoryOwner};
 use embergrid_core::{fan_in::Notice, feed::EventKinds, partition::MapView};
 use embergrid_definitions::expr::compiled_bytes;
-use embergrid_net::telemetry::Counter;
 use embergrid_node::{budget::Reservation, runtime::Subscription};
+use embergrid_telemetry::Counter;
 use embergrid_types::Result;
 use futures_util::stream::{BoxStream, try_unfold};
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use embergrid_api::report::drift::{ShareDrift, VariableKind};
 use embergrid_core::drift::label_of;
-use embergrid_net::telemetry::DriftSample;
+use embergrid_telemetry::DriftSample;
 
 use crate::runtime::grid::Grid;
 

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use embergrid_base::row::size;
-use embergrid_net::telemetry::available_bytes;
+use embergrid_telemetry::available_bytes;
 use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 pub use definitions::definition_bytes;
 use embergrid_catalog::supervisor::{BytesByOwner, MemoryOwner, MemoryUse};
 use embergrid_core::worker::{MemoryGauge, Sample};
-use embergrid_net::telemetry::resident_bytes;
+use embergrid_telemetry::resident_bytes;
 use embergrid_types::{Error, ErrorDetail};
 pub(super) use keys::KeyMemory;
 pub use limit::MemoryLimit;

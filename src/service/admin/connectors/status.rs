@@ -8,7 +8,8 @@ use embergrid_api::resource::{
     warning::{Warning, WarningKind},
 };
 use embergrid_catalog::{Action, Catalog, Connector, RunState};
-use embergrid_net::{Call, Lane, Net, telemetry::ConnectorSample};
+use embergrid_net::{Call, Lane, Net};
+use embergrid_telemetry::ConnectorSample;
 use embergrid_types::{ConnectorId, MapId, NodeId, Result};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};

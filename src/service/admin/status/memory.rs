@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use embergrid_net::{Call, Net, telemetry::MapUsage};
+use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
+use embergrid_telemetry::MapUsage;
 use embergrid_types::{MapId, NodeId, Result};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;

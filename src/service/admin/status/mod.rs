@@ -18,7 +18,6 @@ use embergrid_catalog::{
     Catalog, ClusterHealth, Configuration, Health, Map, Member, Replica, supervisor::MemoryUse,
 };
 use embergrid_core::partition::{self, Account, Progress};
-use embergrid_net::telemetry;
 use embergrid_node::runtime::{Grid, ReplicaCounts};
 use embergrid_types::{MapId, NodeId, PartitionId, Result};
 
@@ -138,7 +137,7 @@ fn add_memory(
     status: &mut ClusterStatus,
     catalog: &Catalog,
     nodes: &BTreeMap<NodeId, MemoryUse>,
-    maps: &BTreeMap<MapId, telemetry::MapUsage>,
+    maps: &BTreeMap<MapId, embergrid_telemetry::MapUsage>,
 ) {
     for (member, node) in catalog.members().zip(&mut status.nodes) {
         let disk = nodes.get(&member.node.id).map(|memory| memory.disk).unwrap_or_default();
@@ -151,7 +150,7 @@ fn add_memory(
         });
     }
     let map = |map: &Arc<Map>| {
-        let telemetry::MapUsage { row_bytes, entities, window_state_bytes, is_full, .. } =
+        let embergrid_telemetry::MapUsage { row_bytes, entities, window_state_bytes, is_full, .. } =
             maps.get(&map.id).copied().unwrap_or_default();
         MapUsage {
             map: map.name.clone(),

@@ -7,8 +7,9 @@ use embergrid_api::{
     admin::GetRates,
     report::activity::{Rates, SecondOfTraffic},
 };
-use embergrid_net::{Call, Net, on_beat, telemetry::Traffic};
+use embergrid_net::{Call, Net, on_beat};
 use embergrid_node::runtime::Grid;
+use embergrid_telemetry::Traffic;
 use embergrid_types::{Error, Result, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

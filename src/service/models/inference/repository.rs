@@ -7,8 +7,8 @@ use embergrid_client::wire::inference::{
     InferStatistics, ModelStatistics, ModelStatisticsResponse, StatisticDuration,
     repository_index_response::ModelIndex,
 };
-use embergrid_net::telemetry::ModelTotals;
 use embergrid_node::runtime::Grid;
+use embergrid_telemetry::ModelTotals;
 use embergrid_types::{Error, Result, unversioned};
 
 use super::select;

@@ -375,7 +375,7 @@ mod tests {
         model.executed(64, 5, 40);
         model.failed(2);
         metrics.binding("fraud", "payments", 1).count(Outcome::Ok, 64);
-        let usage = crate::telemetry::MapUsage {
+        let usage = crate::MapUsage {
             row_bytes: 100,
             entities: 2,
             window_state_bytes: 30,
