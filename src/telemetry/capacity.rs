@@ -1,72 +1,25 @@
 //! Metrics of a node's memory and disk.
 
-use std::fmt;
+use super::metrics::Metrics;
 
-use super::{
-    family::Family,
-    series::{Counter, Gauge},
-};
-
-/// The metric families of a node's memory and disk.
-#[derive(Debug)]
-pub(super) struct Capacity {
-    pub(super) owner_bytes: Family<Gauge>,
-    pub(super) memory_used: Family<Gauge>,
-    pub(super) memory_limit: Family<Gauge>,
-    pub(super) storage_bytes: Family<Gauge>,
-    pub(super) storage_full: Family<Gauge>,
-    pub(super) logged_bytes: Family<Counter>,
-}
-
-impl Capacity {
-    /// Creates the families, without series.
-    pub(super) fn new() -> Self {
-        Capacity {
-            owner_bytes: Family::new(
-                "embergrid_memory_owner_bytes",
-                "Memory by its owner: rows, idempotency keys, requests, answers, queries and so on. Estimated.",
-                &["owner"],
-                Gauge::default,
-            ),
-            memory_used: Family::new(
-                "embergrid_memory_used_bytes",
-                "Memory in use, excluding freed memory that the allocator keeps for reuse.",
-                &[],
-                Gauge::default,
-            ),
-            memory_limit: Family::new(
-                "embergrid_memory_limit_bytes",
-                "Memory in use at which writes that add bytes are refused.",
-                &[],
-                Gauge::default,
-            ),
-            storage_bytes: Family::new(
-                "embergrid_storage_bytes",
-                "Log and snapshots on disk.",
-                &[],
-                Gauge::default,
-            ),
-            storage_full: Family::new(
-                "embergrid_storage_full",
-                "1 while writes of rows are refused, because the disk is full or has failed.",
-                &[],
-                Gauge::default,
-            ),
-            logged_bytes: Family::new(
-                "embergrid_storage_logged_bytes_total",
-                "Bytes written to the log.",
-                &[],
-                Counter::default,
-            ),
-        }
+impl Metrics {
+    /// Records the bytes on disk, whether the disk is full, and the bytes logged since the last call.
+    pub fn storage(&self, used: u64, is_full: bool, logged: u64) {
+        self.storage_bytes().set(used);
+        self.storage_full().set(is_full.into());
+        self.logged_bytes().add(logged);
     }
 
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        self.owner_bytes.write(out)?;
-        self.memory_used.write(out)?;
-        self.memory_limit.write(out)?;
-        self.storage_bytes.write(out)?;
-        self.storage_full.write(out)?;
-        self.logged_bytes.write(out)
+    /// Records the memory of one owner.
+    pub fn memory_of(&self, owner: &str, bytes: u64) {
+        self.memory_owner_bytes(owner).set(bytes);
+    }
+
+    /// Records the memory use of this process and its limit.
+    pub fn memory(&self, used: u64, limit: Option<u64>) {
+        self.memory_used().set(used);
+        if let Some(limit) = limit {
+            self.memory_limit().set(limit);
+        }
     }
 }

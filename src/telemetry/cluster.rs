@@ -1,15 +1,9 @@
 //! Metrics of the whole cluster, as this node sees it.
 
-use std::fmt;
-
 use embergrid_types::NodeId;
 
 use super::{
-    backups::{BackupState, Backups},
-    family::Family,
-    rollouts::{RolloutState, Rollouts},
-    series::Gauge,
-    verifications::{VerificationState, Verifications},
+    backups::BackupState, metrics::Metrics, rollouts::RolloutState, verifications::VerificationState,
 };
 
 /// The state of the cluster as one node sees it at one moment.
@@ -40,123 +34,33 @@ pub struct ClusterState<'a> {
     pub verifications: Vec<VerificationState>,
 }
 
-/// The metric families of the cluster's state.
-#[derive(Debug)]
-pub(super) struct Cluster {
-    partitions: Family<Gauge>,
-    nodes: Family<Gauge>,
-    bad_links: Family<Gauge>,
-    leader: Family<Gauge>,
-    voters: Family<Gauge>,
-    diverged: Family<Gauge>,
-    time_known: Family<Gauge>,
-    clock_skew: Family<Gauge>,
-    partitions_ahead: Family<Gauge>,
-    rollouts: Rollouts,
-    backups: Backups,
-    verifications: Verifications,
-}
-
-impl Cluster {
-    /// Creates the families, without series.
-    pub(super) fn new() -> Self {
-        Cluster {
-            rollouts: Rollouts::new(),
-            backups: Backups::new(),
-            verifications: Verifications::default(),
-            partitions: Family::new(
-                "embergrid_partitions",
-                "Partitions by health, as this node finds them now: `healthy`, `under_replicated`, `unavailable`, `lost`.",
-                &["health"],
-                Gauge::default,
-            ),
-            nodes: Family::new(
-                "embergrid_node_up",
-                "1 for each node that this one reaches, 0 for each that is down; none for those that have left or are restarting as planned.",
-                &["node", "name"],
-                Gauge::default,
-            ),
-            bad_links: Family::new(
-                "embergrid_bad_links",
-                "Network links between live nodes that are down or unstable. `embergrid cluster status` names them.",
-                &[],
-                Gauge::default,
-            ),
-            diverged: Family::new(
-                "embergrid_diverged_copies",
-                "Copies on disk with acknowledged writes that their partitions lack. They are kept until `embergrid cluster resolve`.",
-                &[],
-                Gauge::default,
-            ),
-            time_known: Family::new(
-                "embergrid_time_known",
-                "1 if this node knows cluster time, 0 while no other clock confirms its own.",
-                &[],
-                Gauge::default,
-            ),
-            clock_skew: Family::new(
-                "embergrid_clock_skew_seconds",
-                "How far the clock of this machine is ahead of cluster time or behind it. Beyond 2 seconds \
-                 the clock is not used.",
-                &[],
-                Gauge::default,
-            ),
-            partitions_ahead: Family::new(
-                "embergrid_partition_time_ahead_seconds",
-                "How far partition time is ahead of cluster time in the partitions that this node leads. Up \
-                 to 10 seconds are reported as 0.",
-                &[],
-                Gauge::default,
-            ),
-            voters: Family::new(
-                "embergrid_control_voters",
-                "Voters of the control group by state: `up`, `down`. Failover needs a majority.",
-                &["state"],
-                Gauge::default,
-            ),
-            leader: Family::new(
-                "embergrid_control_leader",
-                "1 while the control group has a leader with a quorum, as far as this node knows, else 0.",
-                &[],
-                Gauge::default,
-            ),
-        }
-    }
-
-    pub(super) fn observe(&self, state: &ClusterState<'_>) {
+impl Metrics {
+    /// Sets the gauges of the cluster's state; call it before [`render`](Self::render).
+    pub fn observe_cluster(&self, state: &ClusterState<'_>) {
         for (health, count) in &state.partitions {
-            self.partitions.with(&[health]).set(*count as u64);
+            self.partitions(health).set(*count as u64);
         }
-        self.nodes.clear();
-        for (node, name, is_up) in &state.nodes {
-            self.nodes.with(&[&node.to_string(), name]).set(u64::from(*is_up));
-        }
-        self.bad_links.with(&[]).set(state.bad_links as u64);
-        self.diverged.with(&[]).set(state.diverged as u64);
-        self.time_known.with(&[]).set(u64::from(state.clock_skew_ms.is_some()));
-        self.clock_skew.with(&[]).set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
-        self.partitions_ahead.with(&[]).set(state.partitions_ahead_ms / 1_000);
-        self.leader.with(&[]).set(u64::from(state.has_leader));
-        let (voters, up) = state.votes;
-        self.voters.with(&["up"]).set(up as u64);
-        self.voters.with(&["down"]).set((voters - up) as u64);
-        self.rollouts.observe(&state.rollouts);
-        self.backups.observe(&state.backups);
-        self.verifications.observe(&state.verifications);
-    }
+        self.diverged_copies().set(state.diverged as u64);
 
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        self.partitions.write(out)?;
-        self.nodes.write(out)?;
-        self.bad_links.write(out)?;
-        self.diverged.write(out)?;
-        self.time_known.write(out)?;
-        self.clock_skew.write(out)?;
-        self.partitions_ahead.write(out)?;
-        self.leader.write(out)?;
-        self.voters.write(out)?;
-        self.backups.write(out)?;
-        self.verifications.write(out)?;
-        self.rollouts.write(out)
+        // A node that has left must lose its series, or it would keep its last value forever.
+        self.families.node_up.clear();
+        for (node, name, is_up) in &state.nodes {
+            self.node_up(&node.to_string(), name).set(u64::from(*is_up));
+        }
+        self.bad_links().set(state.bad_links as u64);
+
+        // Gauges hold whole seconds. The skew is rounded up, so that 2,001 ms count as more than 2 s.
+        self.time_known().set(u64::from(state.clock_skew_ms.is_some()));
+        self.clock_skew().set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
+        self.partitions_ahead().set(state.partitions_ahead_ms / 1_000);
+
+        let (voters, up) = state.votes;
+        self.control_leader().set(u64::from(state.has_leader));
+        self.control_voters("up").set(up as u64);
+        self.control_voters("down").set((voters - up) as u64);
+
+        self.observe_rollouts(&state.rollouts);
+        self.observe_backups(&state.backups);
+        self.observe_verifications(&state.verifications);
     }
 }

@@ -1,9 +1,10 @@
 //! Metrics of sources and sinks.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use super::{
     family::Family,
+    metrics::Metrics,
     series::{Counter, Gauge},
 };
 
@@ -38,122 +39,86 @@ pub struct ConnectorSample<'a> {
     pub wal_bytes: Option<u64>,
 }
 
-/// The metric families of sources and sinks.
-#[derive(Debug)]
-pub struct ConnectorMetrics {
-    state: Family<Gauge>,
-    warnings: Family<Gauge>,
-    /// In the order of [`ConnectorSample::counts`].
-    counters: [Family<Counter>; 6],
-    /// In the order of [`ConnectorSample::levels`].
-    gauges: [Family<Gauge>; 4],
+impl Metrics {
+    /// Sets the series of these connectors and drops all others; call it before [`render`](Self::render).
+    pub fn observe_connectors(&self, samples: &[ConnectorSample<'_>]) {
+        let families = &self.families;
+        set_states(&families.connector_state, samples);
+        set_warnings(&families.connector_warnings, samples);
+
+        set_totals(&families.connector_records, samples, |sample| sample.records);
+        set_totals(&families.connector_repeats, samples, |sample| sample.repeats);
+        set_totals(&families.connector_filtered, samples, |sample| sample.filtered);
+        set_totals(&families.connector_unmatched, samples, |sample| sample.unmatched);
+        set_totals(&families.connector_dead_letters, samples, |sample| sample.dead_letters);
+        set_totals(&families.connector_overruns, samples, |sample| sample.overruns);
+
+        set_levels(&families.connector_lag_records, samples, |sample| sample.lag_records);
+        set_levels(&families.connector_lag_bytes, samples, |sample| sample.lag_bytes);
+        set_levels(&families.connector_lag_seconds, samples, |sample| sample.lag_seconds);
+        set_levels(&families.connector_wal_bytes, samples, |sample| sample.wal_bytes);
+    }
 }
 
-impl ConnectorSample<'_> {
-    fn counts(&self) -> [u64; 6] {
-        [self.records, self.repeats, self.filtered, self.unmatched, self.dead_letters, self.overruns]
+/// Gives each connector one series for each state: 1 for the state that it is in, and 0 for the others.
+fn set_states(family: &Family<Gauge>, samples: &[ConnectorSample<'_>]) {
+    let mut levels = BTreeMap::new();
+    for sample in samples {
+        for (state, is_current) in &sample.states {
+            levels.insert(vec![sample.name, *state], u64::from(*is_current));
+        }
     }
+    set_exactly(family, levels);
+}
 
-    fn levels(&self) -> [Option<u64>; 4] {
-        [self.lag_records, self.lag_bytes, self.lag_seconds, self.wal_bytes]
+/// Counts the warnings of each connector by kind.
+fn set_warnings(family: &Family<Gauge>, samples: &[ConnectorSample<'_>]) {
+    let mut counts = BTreeMap::new();
+    for sample in samples {
+        for kind in &sample.warnings {
+            *counts.entry(vec![sample.name, kind.as_str()]).or_insert(0) += 1;
+        }
+    }
+    set_exactly(family, counts);
+}
+
+/// Copies one total of each connector. The connectors' tasks do the counting.
+fn set_totals(
+    family: &Family<Counter>,
+    samples: &[ConnectorSample<'_>],
+    total_of: fn(&ConnectorSample<'_>) -> u64,
+) {
+    let names: Vec<_> = samples.iter().map(|sample| vec![sample.name]).collect();
+    family.set_series(&names);
+
+    for sample in samples {
+        family.with(&[sample.name]).mirror(total_of(sample));
     }
 }
 
-impl ConnectorMetrics {
-    /// Creates the families, without series.
-    pub(super) fn new() -> Self {
-        let counter = |name, help| Family::new(name, help, &["connector"], Counter::default);
-        let gauge = |name, help| Family::new(name, help, &["connector"], Gauge::default);
-        ConnectorMetrics {
-            state: Family::new(
-                "embergrid_connector_state",
-                "1 for the state of a source or a sink. All nodes report `paused` and `failed`; the other states are those of this node's task.",
-                &["connector", "state"],
-                Gauge::default,
-            ),
-            warnings: Family::new(
-                "embergrid_connector_warnings",
-                "The warnings of a source or a sink on this node. A kind without warnings has no series.",
-                &["connector", "kind"],
-                Gauge::default,
-            ),
-            counters: [
-                counter(
-                    "embergrid_connector_records_total",
-                    "Records committed: to the map by a source, to the target by a sink.",
-                ),
-                counter("embergrid_connector_repeats_total", "Records that were read again and skipped."),
-                counter("embergrid_connector_filtered_total", "Records that a source's `where` has dropped."),
-                counter(
-                    "embergrid_connector_unmatched_total",
-                    "Removals and updates of a source that matched no row.",
-                ),
-                counter("embergrid_connector_dead_letters_total", "Records that became dead letters."),
-                counter(
-                    "embergrid_connector_overruns_total",
-                    "Times that a sink fell behind the retained log.",
-                ),
-            ],
-            gauges: [
-                gauge("embergrid_connector_lag_records", "Records that this node's task has yet to commit."),
-                gauge("embergrid_connector_lag_bytes", "Bytes that this node's task has yet to commit."),
-                gauge(
-                    "embergrid_connector_lag_seconds",
-                    "The age of the oldest record that this node's task has yet to commit.",
-                ),
-                gauge(
-                    "embergrid_connector_wal_bytes",
-                    "WAL that PostgreSQL retains for the replication slot of a source.",
-                ),
-            ],
+/// Copies one level of each connector. An unknown level has no series, because a lag of 0 would say that the
+/// connector has caught up.
+fn set_levels(
+    family: &Family<Gauge>,
+    samples: &[ConnectorSample<'_>],
+    level_of: fn(&ConnectorSample<'_>) -> Option<u64>,
+) {
+    let mut levels = BTreeMap::new();
+    for sample in samples {
+        if let Some(level) = level_of(sample) {
+            levels.insert(vec![sample.name], level);
         }
     }
+    set_exactly(family, levels);
+}
 
-    /// Sets the series of these connectors and drops all others; call it before rendering.
-    pub fn observe(&self, samples: &[ConnectorSample<'_>]) {
-        let states =
-            samples.iter().flat_map(|one| one.states.iter().map(|(state, _)| vec![one.name, *state]));
-        self.state.set_series(&states.collect::<Vec<_>>());
-        self.observe_warnings(samples);
-        let names: Vec<_> = samples.iter().map(|one| vec![one.name]).collect();
-        self.counters.iter().for_each(|family| family.set_series(&names));
-        for (index, family) in self.gauges.iter().enumerate() {
-            let known = samples.iter().filter(|one| one.levels()[index].is_some());
-            family.set_series(&known.map(|one| vec![one.name]).collect::<Vec<_>>());
-        }
-        for one in samples {
-            for (state, is_current) in &one.states {
-                self.state.with(&[one.name, *state]).set(u64::from(*is_current));
-            }
-            for (family, count) in self.counters.iter().zip(one.counts()) {
-                family.with(&[one.name]).mirror(count);
-            }
-            for (family, level) in self.gauges.iter().zip(one.levels()) {
-                if let Some(level) = level {
-                    family.with(&[one.name]).set(level);
-                }
-            }
-        }
-    }
+/// Sets the gauges of these label values, and drops the family's other series.
+fn set_exactly(family: &Family<Gauge>, levels: BTreeMap<Vec<&str>, u64>) {
+    let wanted: Vec<_> = levels.keys().cloned().collect();
+    family.set_series(&wanted);
 
-    fn observe_warnings(&self, samples: &[ConnectorSample<'_>]) {
-        let mut counts = BTreeMap::new();
-        for one in samples {
-            for kind in &one.warnings {
-                *counts.entry(vec![one.name, kind.as_str()]).or_insert(0) += 1;
-            }
-        }
-        self.warnings.set_series(&counts.keys().cloned().collect::<Vec<_>>());
-        for (labels, count) in counts {
-            self.warnings.with(&labels).set(count);
-        }
-    }
-
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        self.state.write(out)?;
-        self.warnings.write(out)?;
-        self.counters.iter().try_for_each(|family| family.write(out))?;
-        self.gauges.iter().try_for_each(|family| family.write(out))
+    for (labels, level) in levels {
+        family.with(&labels).set(level);
     }
 }
 
@@ -163,15 +128,14 @@ mod tests {
 
     #[test]
     fn series_exist_for_present_connectors_and_known_lags() {
-        let metrics = ConnectorMetrics::new();
+        let metrics = Metrics::new();
         let sample =
             |name| ConnectorSample { name, states: vec![("failed", true)], records: 7, ..Default::default() };
-        metrics.observe(&[sample("gone"), ConnectorSample { lag_bytes: Some(1), ..sample("in") }]);
-        metrics.observe(&[ConnectorSample { lag_seconds: Some(3), ..sample("in") }]);
-        let mut text = String::new();
-        metrics.write(&mut text).unwrap();
+        metrics.observe_connectors(&[sample("gone"), ConnectorSample { lag_bytes: Some(1), ..sample("in") }]);
+        metrics.observe_connectors(&[ConnectorSample { lag_seconds: Some(3), ..sample("in") }]);
+        let text = metrics.render();
         assert_eq!(
-            text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>(),
+            text.lines().filter(|line| line.starts_with("embergrid_")).collect::<Vec<_>>(),
             [
                 r#"embergrid_connector_state{connector="in",state="failed"} 1"#,
                 r#"embergrid_connector_records_total{connector="in"} 7"#,

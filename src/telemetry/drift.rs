@@ -1,11 +1,7 @@
 //! Metrics of drift. They name features, score columns, outcomes and labels, never rules or the values of
 //! columns.
 
-use std::fmt;
-
-use parking_lot::Mutex;
-
-use super::{family::Family, series::FloatGauge};
+use super::{family::Family, metrics::Metrics, series::FloatGauge};
 
 /// The drift of one feature, score, outcome, rule or label in the whole cluster.
 #[derive(Clone, Debug)]
@@ -28,44 +24,26 @@ pub struct DriftSample {
     pub reference_null_ratio: Option<f64>,
 }
 
-/// The latest samples. They are replaced together, so a scrape sees no series that is stale or not yet set.
-#[derive(Debug, Default)]
-pub struct DriftMetrics(Mutex<Vec<DriftSample>>);
+impl Metrics {
+    /// Replaces all series of drift.
+    pub fn observe_drift(&self, samples: &[DriftSample]) {
+        // A scrape must not see the families while they are empty or half filled.
+        let _no_scrape = self.scrape_lock.write();
 
-impl DriftMetrics {
-    /// Replaces all series.
-    pub fn set(&self, samples: Vec<DriftSample>) {
-        *self.0.lock() = samples;
+        let families = &self.families;
+        refill(&families.drift_psi, samples, |sample| sample.psi);
+        refill(&families.drift_fold_change, samples, |sample| sample.fold_change);
+        refill(&families.null_ratio, samples, |sample| sample.null_ratio);
+        refill(&families.reference_null_ratio, samples, |sample| sample.reference_null_ratio);
     }
+}
 
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        let samples = self.0.lock();
-        let mut write = |name, help, value: fn(&DriftSample) -> Option<f64>| {
-            let family = Family::new(name, help, &["binding", "role", "kind", "name"], FloatGauge::default);
-            for (one, value) in samples.iter().filter_map(|one| Some((one, value(one)?))) {
-                family.with(&[&one.binding, one.role, one.kind, &one.name]).set(value);
-            }
-            family.write(out)
-        };
-        write(
-            "embergrid_drift_psi",
-            "The population stability index of a feature, score, outcome or rule over 24 hours, or of a label over 8 days, from 1,000 writes on. Only the control leader reports it.",
-            |one| one.psi,
-        )?;
-        write(
-            "embergrid_drift_fold_change",
-            "The factor by which the share of an outcome, a rule, a label, or some values of a score or feature has grown or shrunk; 1 if the change is insignificant or of few rows. Only the control leader reports it.",
-            |one| one.fold_change,
-        )?;
-        write(
-            "embergrid_null_ratio",
-            "The share of nulls in a feature or score among the newest writes, at least 1,000. Only the control leader reports it.",
-            |one| one.null_ratio,
-        )?;
-        write(
-            "embergrid_reference_null_ratio",
-            "The share of nulls in a feature or score in the reference data. Only the control leader reports it.",
-            |one| one.reference_null_ratio,
-        )
+/// Replaces the series of `family` with one for each sample that has a value.
+fn refill(family: &Family<FloatGauge>, samples: &[DriftSample], value_of: fn(&DriftSample) -> Option<f64>) {
+    family.clear();
+    for sample in samples {
+        if let Some(value) = value_of(sample) {
+            family.with(&[&sample.binding, sample.role, sample.kind, &sample.name]).set(value);
+        }
     }
 }

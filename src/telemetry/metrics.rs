@@ -1,24 +1,14 @@
 //! The registry of a node's metrics.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use embergrid_types::{Class, MapId, Result};
+use embergrid_types::{Class, Result};
+use parking_lot::RwLock;
 
 use super::{
-    bindings::{BindingMetrics, Bindings},
-    capacity::Capacity,
-    clients::Clients,
-    cluster::{Cluster, ClusterState},
-    connectors::ConnectorMetrics,
-    drift::DriftMetrics,
-    enrichment::EnrichmentMetrics,
-    inference::{Inference, ModelMetrics},
-    maps::Maps,
-    operations::OperationMetrics,
-    peers::{LaneMetrics, Peers},
-    process,
-    replication::Replication,
-    series::{self, Counter, Gauge},
+    operations::{OperationSeries, SeriesKey},
+    process, series,
+    table::Families,
     traffic::{Traffic, TrafficCounters},
 };
 
@@ -71,42 +61,31 @@ impl Outcome {
     }
 }
 
-/// All metrics of a node. Names follow Prometheus conventions; inference metrics have the suffixes of
-/// Triton's `nv_inference_*`.
+/// All metrics of a node.
+///
+/// The table in `table.rs` generates a method for each family, such as [`events`](Self::events). It takes the
+/// label values, and returns their series, which it creates on first use. That takes a lock and allocates, so
+/// a hot path keeps the result.
 #[derive(Debug)]
 pub struct Metrics {
-    pub(super) operations: OperationMetrics,
+    pub(super) families: Families,
+    /// The series of client operations by map and kind. This is a cache, because a lookup in a family formats
+    /// the labels.
+    pub(super) operation_cache: RwLock<BTreeMap<SeriesKey, Arc<OperationSeries>>>,
     pub(super) traffic: Arc<TrafficCounters>,
-    bindings: Bindings,
-    inference: Inference,
-    clients: Clients,
-    replication: Replication,
-    maps: Maps,
-    capacity: Capacity,
-    enrichment: EnrichmentMetrics,
-    connectors: ConnectorMetrics,
-    drift: DriftMetrics,
-    cluster: Cluster,
-    peers: Peers,
+    /// A scrape holds this lock for reading. Code that replaces the series of several families together holds
+    /// it for writing, so that a scrape sees either the old series or the new ones.
+    pub(super) scrape_lock: RwLock<()>,
 }
 
 impl Metrics {
     /// Creates an empty registry.
     pub fn new() -> Self {
         Metrics {
-            operations: OperationMetrics::new(),
+            families: Families::new(),
+            operation_cache: RwLock::default(),
             traffic: Arc::new(TrafficCounters::new()),
-            bindings: Bindings::new(),
-            inference: Inference::new(),
-            clients: Clients::new(),
-            replication: Replication::new(),
-            maps: Maps::new(),
-            capacity: Capacity::new(),
-            enrichment: EnrichmentMetrics::new(),
-            connectors: ConnectorMetrics::new(),
-            drift: DriftMetrics::default(),
-            cluster: Cluster::new(),
-            peers: Peers::new(),
+            scrape_lock: RwLock::default(),
         }
     }
 
@@ -125,182 +104,20 @@ impl Metrics {
         self.traffic.errors.add(1);
     }
 
-    /// Drops the series of operations on maps that no longer exist.
-    pub fn retain_maps(&self, exists: impl Fn(MapId) -> bool) {
-        self.operations.retain(exists);
-    }
-
-    /// The counters of one binding for one model version.
-    pub fn binding(&self, binding: &str, model: &str, version: u32) -> BindingMetrics {
-        self.bindings.series(binding, model, version, self.traffic.clone())
-    }
-
-    /// The counters of one model version.
-    pub fn model(&self, model: &str, version: u32) -> ModelMetrics {
-        self.inference.series(model, version)
-    }
-
-    /// Model versions that this node cannot load.
-    pub fn unavailable_models(&self) -> Arc<Gauge> {
-        self.inference.unavailable_models.with(&[])
-    }
-
-    /// Events sent to the subscribers of a map.
-    pub fn events(&self, map: &str) -> Arc<Counter> {
-        self.clients.events.with(&[map])
-    }
-
-    /// Subscribers of a map that were too slow.
-    pub fn overruns(&self, map: &str) -> Arc<Counter> {
-        self.clients.overruns.with(&[map])
-    }
-
-    /// Rows of a map on which the condition of a subscription has failed.
-    pub fn subscription_errors(&self, map: &str) -> Arc<Counter> {
-        self.clients.subscription_errors.with(&[map])
-    }
-
-    /// Out-of-order events of this kind, in a map with rolling features.
-    pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
-        self.maps.untimely_events.with(&[map, kind])
-    }
-
-    /// Stored rows whose reasons a binding has computed, or has failed to.
-    pub fn reasons(&self, binding: &str, has_failed: bool) -> Arc<Counter> {
-        self.bindings.reasons.with(&[binding, if has_failed { "true" } else { "false" }])
-    }
-
-    /// Stored scores that wait for their reasons.
-    pub fn pending_reasons(&self) -> Arc<Gauge> {
-        self.bindings.pending_reasons.with(&[])
-    }
-
-    /// Writes that a binding has decided with this outcome.
-    pub fn decisions(&self, binding: &str, outcome: &str, is_fallback: bool) -> Arc<Counter> {
-        self.bindings.decisions.with(&[binding, outcome, if is_fallback { "true" } else { "false" }])
-    }
-
-    /// The metrics of labels, context and computed columns.
-    pub fn enrichment(&self) -> &EnrichmentMetrics {
-        &self.enrichment
-    }
-
-    /// The metrics of sources and sinks.
-    pub fn connectors(&self) -> &ConnectorMetrics {
-        &self.connectors
-    }
-
-    /// The metrics of drift.
-    pub fn drift(&self) -> &DriftMetrics {
-        &self.drift
-    }
-
-    /// Client sessions open.
-    pub fn sessions(&self) -> Arc<Gauge> {
-        self.clients.sessions.with(&[])
-    }
-
-    /// Batches of bulk writes that waited for a congested queue.
-    pub fn throttled_batches(&self, queue: &str) -> Arc<Counter> {
-        self.clients.throttled_batches.with(&[queue])
-    }
-
-    /// Lines that could not be written to the audit log.
-    pub fn lost_audit_lines(&self) -> Arc<Counter> {
-        self.clients.lost_audit_lines.with(&[])
-    }
-
     /// Records the commit latency of a configuration change that this node's primaries proposed.
     pub fn control_committed(&self, within_us: u64) {
-        self.replication.control_commits.with(&[]).record(within_us);
-    }
-
-    /// The times that replicas were found to differ, with too few of them to determine the correct one.
-    pub fn differences(&self) -> Arc<Counter> {
-        self.replication.differences.with(&[])
-    }
-
-    /// The streams of replication that were given up.
-    pub fn link_timeouts(&self) -> Arc<Counter> {
-        self.replication.link_timeouts.with(&[])
-    }
-
-    /// Replicas that this node began to receive, by kind of transfer.
-    pub fn fills(&self, kind: &str) -> Arc<Counter> {
-        self.replication.fills.with(&[kind])
-    }
-
-    /// Subscriptions open.
-    pub fn subscriptions(&self) -> Arc<Gauge> {
-        self.clients.subscriptions.with(&[])
-    }
-
-    /// Traffic between nodes on one lane.
-    pub fn lane(&self, lane: &str) -> LaneMetrics {
-        self.peers.lane(lane)
-    }
-
-    /// Connections between nodes refused for this reason.
-    pub fn refused_peers(&self, reason: &str) -> Arc<Counter> {
-        self.peers.refused(reason)
-    }
-
-    /// Records the bytes on disk, whether the disk is full, and the bytes logged since the last call.
-    pub fn storage(&self, used: u64, is_full: bool, logged: u64) {
-        self.capacity.storage_bytes.with(&[]).set(used);
-        self.capacity.storage_full.with(&[]).set(is_full.into());
-        self.capacity.logged_bytes.with(&[]).add(logged);
-    }
-
-    /// Records the memory of one owner.
-    pub fn memory_of(&self, owner: &str, bytes: u64) {
-        self.capacity.owner_bytes.with(&[owner]).set(bytes);
-    }
-
-    /// Records the memory use of this process and its limit.
-    pub fn memory(&self, used: u64, limit: Option<u64>) {
-        self.capacity.memory_used.with(&[]).set(used);
-        if let Some(limit) = limit {
-            self.capacity.memory_limit.with(&[]).set(limit);
-        }
-    }
-
-    /// Sets the gauges of the catalog and the maps; call it before [`render`](Self::render). Each map comes
-    /// with its row count and memory use. The series of other maps are dropped.
-    pub fn observe<'a>(
-        &self,
-        catalog_version: u64,
-        maps: impl IntoIterator<Item = (&'a str, u64, super::MapUsage)>,
-    ) {
-        self.maps.observe(catalog_version, maps);
-    }
-
-    /// Sets the gauges of the cluster's state; call it before [`render`](Self::render).
-    pub fn observe_cluster(&self, state: &ClusterState<'_>) {
-        self.cluster.observe(state);
+        self.control_commits().record(within_us);
     }
 
     /// Renders all metrics in the Prometheus text format, version 0.0.4.
     pub fn render(&self) -> String {
-        let mut out = String::new();
-        // Writing to a String does not fail.
-        let _ = self.write(&mut out).and_then(|()| write_process(&mut out));
-        out
-    }
+        let _scraping = self.scrape_lock.read();
 
-    fn write(&self, out: &mut String) -> fmt::Result {
-        self.operations.write(out)?;
-        self.bindings.write(out)?;
-        self.inference.write(out)?;
-        self.enrichment.write(out)?;
-        self.drift.write(out)?;
-        self.connectors.write(out)?;
-        self.clients.write(out)?;
-        self.replication.write(out)?;
-        self.maps.write(out)?;
-        self.capacity.write(out)?;
-        self.cluster.write(out)?;
-        self.peers.write(out)
+        // Writing to a String does not fail.
+        let mut out = String::new();
+        let _ = self.families.write(&mut out);
+        let _ = write_process(&mut out);
+        out
     }
 }
 
@@ -310,7 +127,8 @@ impl Default for Metrics {
     }
 }
 
-/// Writes the process metrics, under the names that Prometheus client libraries use.
+/// Writes the process metrics, under the names that Prometheus client libraries use. They are not in the
+/// table, because they have no stored series: each scrape asks the operating system.
 fn write_process(out: &mut String) -> fmt::Result {
     out.push_str("# HELP process_cpu_seconds_total CPU time used.\n");
     out.push_str("# TYPE process_cpu_seconds_total counter\n");
@@ -328,6 +146,7 @@ mod tests {
     use embergrid_types::NodeId;
 
     use super::*;
+    use crate::{ClusterState, MapUsage};
 
     #[test]
     fn every_outcome_stands_at_its_index() {
@@ -375,7 +194,7 @@ mod tests {
         model.executed(64, 5, 40);
         model.failed(2);
         metrics.binding("fraud", "payments", 1).count(Outcome::Ok, 64);
-        let usage = crate::MapUsage {
+        let usage = MapUsage {
             row_bytes: 100,
             entities: 2,
             window_state_bytes: 30,

@@ -1,11 +1,9 @@
 //! Metrics of guarded rollouts. Every node reads them from its catalog, so they survive a change of the
 //! control leader.
 
-use std::fmt;
-
 use embergrid_types::Timestamp;
 
-use super::{family::Family, series::Gauge};
+use super::metrics::Metrics;
 
 /// The rollouts of one binding.
 #[derive(Clone, Copy, Debug)]
@@ -18,44 +16,21 @@ pub struct RolloutState<'a> {
     pub rolled_back_at: Option<Timestamp>,
 }
 
-/// The metric families of rollouts.
-#[derive(Debug)]
-pub(super) struct Rollouts {
-    stalled: Family<Gauge>,
-    rolled_back: Family<Gauge>,
-}
+impl Metrics {
+    /// Sets the series of these bindings' rollouts, and drops those of all others.
+    pub(super) fn observe_rollouts(&self, states: &[RolloutState<'_>]) {
+        let bindings: Vec<_> = states.iter().map(|state| vec![state.binding]).collect();
+        self.families.rollout_stalled.set_series(&bindings);
+        self.families.rollout_rolled_back_at.set_series(&bindings);
 
-impl Rollouts {
-    /// Creates the families, without series.
-    pub(super) fn new() -> Self {
-        Rollouts {
-            stalled: Family::new(
-                "embergrid_rollout_stalled",
-                "1 if the present step of a guarded rollout has lasted three holds, else 0.",
-                &["binding"],
-                Gauge::default,
-            ),
-            rolled_back: Family::new(
-                "embergrid_rollout_rollback_timestamp_seconds",
-                "The Unix time of the last rollback by a guard; 0 if the binding's revision log has none.",
-                &["binding"],
-                Gauge::default,
-            ),
+        for state in states {
+            self.rollout_stalled(state.binding).set(u64::from(state.is_stalled));
+
+            let unix_seconds = match state.rolled_back_at {
+                Some(Timestamp(unix_ms)) => unix_ms.unsigned_abs() / 1_000,
+                None => 0,
+            };
+            self.rollout_rolled_back_at(state.binding).set(unix_seconds);
         }
-    }
-
-    pub(super) fn observe(&self, states: &[RolloutState<'_>]) {
-        let series: Vec<_> = states.iter().map(|state| vec![state.binding]).collect();
-        self.stalled.set_series(&series);
-        self.rolled_back.set_series(&series);
-        for RolloutState { binding, is_stalled, rolled_back_at } in states {
-            self.stalled.with(&[binding]).set(u64::from(*is_stalled));
-            self.rolled_back.with(&[binding]).set(rolled_back_at.map_or(0, |at| at.0.unsigned_abs() / 1_000));
-        }
-    }
-
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        self.stalled.write(out)?;
-        self.rolled_back.write(out)
     }
 }

@@ -23,6 +23,10 @@ pub(super) trait Series {
 pub struct Counter(AtomicU64);
 
 impl Counter {
+    pub(super) fn new() -> Self {
+        Self::default()
+    }
+
     /// Adds `amount`.
     #[inline]
     pub fn add(&self, amount: u64) {
@@ -50,10 +54,15 @@ impl Series for Counter {
 
 /// A gauge with a fraction.
 #[derive(Debug, Default)]
-pub(super) struct FloatGauge(AtomicU64);
+pub struct FloatGauge(AtomicU64);
 
 impl FloatGauge {
-    pub(super) fn set(&self, value: f64) {
+    pub(super) fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the value.
+    pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Relaxed);
     }
 }
@@ -71,6 +80,10 @@ impl Series for FloatGauge {
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
+    pub(super) fn new() -> Self {
+        Self::default()
+    }
+
     /// Sets the level.
     #[inline]
     pub fn set(&self, level: u64) {
@@ -147,7 +160,7 @@ impl Scale {
 
 /// A distribution over fixed buckets.
 #[derive(Debug)]
-pub(super) struct Histogram {
+pub struct Histogram {
     scale: Scale,
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
@@ -160,8 +173,8 @@ impl Histogram {
         Histogram { scale, counts, sum: AtomicU64::new(0) }
     }
 
-    /// Records `value`, in the scale's unit.
-    pub(super) fn record(&self, value: u64) {
+    /// Records `value`, in the unit of its scale: microseconds for a duration.
+    pub fn record(&self, value: u64) {
         self.add(self.scale.bucket(value), 1, value);
     }
 

@@ -75,7 +75,7 @@ impl Tally {
     pub fn count(&mut self, map: MapLabel<'_>, kind: Kind, outcome: Outcome, duration_us: u64) {
         let key = (map.map(|(id, _)| id), kind);
         let found = self.tallies.iter().position(|tally| tally.key == key);
-        let index = found.unwrap_or_else(|| self.add(key, self.metrics.operations.series(map, kind)));
+        let index = found.unwrap_or_else(|| self.add(key, self.metrics.operation_series(map, kind)));
         let counts = self.tallies[index].counts.get_or_insert_default();
         counts.outcomes[outcome.index()] += 1;
         counts.buckets[DURATION.bucket(duration_us)] += 1;

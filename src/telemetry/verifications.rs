@@ -1,11 +1,7 @@
 //! Metrics of `job verify`. Every node reads them from its catalog, so they outlast the nodes that have run
 //! the job.
 
-use std::fmt;
-
-use parking_lot::Mutex;
-
-use super::{family::Family, series::FloatGauge};
+use super::metrics::Metrics;
 
 /// The state of the verifications of one map.
 #[derive(Clone, Debug)]
@@ -34,52 +30,24 @@ pub struct DifferingShare {
     pub share: f64,
 }
 
-/// The latest states. They are replaced together, so a scrape sees no series that is stale or not yet set.
-#[derive(Debug, Default)]
-pub(super) struct Verifications(Mutex<Vec<VerificationState>>);
+impl Metrics {
+    /// Replaces all series of verifications.
+    pub(super) fn observe_verifications(&self, states: &[VerificationState]) {
+        // A scrape must not see the families while they are empty or half filled.
+        let _no_scrape = self.scrape_lock.write();
 
-impl Verifications {
-    pub(super) fn observe(&self, states: &[VerificationState]) {
-        *self.0.lock() = states.to_vec();
-    }
+        self.families.verify_differing_ratio.clear();
+        self.families.verify_max_ratio.clear();
+        self.families.verify_age.clear();
+        self.families.verify_interval.clear();
 
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
-        let states = self.0.lock();
-
-        let differing = Family::new(
-            "embergrid_verify_differing_ratio",
-            "The share of a feature's values that differed in the map's last complete `job verify`, by check: `rows`, `states`, `context`.",
-            &["map", "feature", "check"],
-            FloatGauge::default,
-        );
-        for state in states.iter() {
+        for state in states {
             for DifferingShare { feature, check, share } in &state.shares {
-                differing.with(&[&state.map, feature, check]).set(*share);
+                self.verify_differing_ratio(&state.map, feature, check).set(*share);
             }
+            self.verify_max_ratio(&state.map).set(state.max_share);
+            self.verify_age(&state.map).set(state.age_s);
+            self.verify_interval(&state.map).set(state.interval_s);
         }
-        differing.write(out)?;
-
-        let mut write = |name, help, value: fn(&VerificationState) -> f64| {
-            let family = Family::new(name, help, &["map"], FloatGauge::default);
-            for state in states.iter() {
-                family.with(&[&state.map]).set(value(state));
-            }
-            family.write(out)
-        };
-        write(
-            "embergrid_verify_max_ratio",
-            "The map's `rolling.verify.max_share`: the share of a feature's values that may differ without an alert.",
-            |state| state.max_share,
-        )?;
-        write(
-            "embergrid_verify_age_seconds",
-            "The time since the map's last complete `job verify` began; without one, since the oldest that the cluster remembers.",
-            |state| state.age_s,
-        )?;
-        write(
-            "embergrid_verify_interval_seconds",
-            "The interval at which `job verify` is scheduled for the map; 0 without a schedule.",
-            |state| state.interval_s,
-        )
     }
 }

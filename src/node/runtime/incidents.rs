@@ -2,12 +2,12 @@
 
 use embergrid_core::partition::{Backlog, MapView};
 use embergrid_definitions::{enrich::Incident, expr::mask_literals};
-use embergrid_telemetry::{EnrichedMap, EnrichmentMetrics};
+use embergrid_telemetry::{EnrichedMap, Metrics};
 
 use super::Grid;
 
 /// Counts an incident in the map of this name.
-pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident) {
+pub(super) fn count(metrics: &Metrics, map: &str, incident: &Incident) {
     let counter = match incident {
         Incident::MissedRead(section) => metrics.missed_reads(map, &mask_literals(section)),
         Incident::WindowError(feature) => metrics.window_errors(map, feature),
@@ -27,8 +27,8 @@ impl Grid {
         let Backlog { events, age_us } = accounts.iter().map(|account| account.backlog).sum();
         let maps: Vec<_> = view.maps.values().filter_map(|map| label_values(map)).collect();
         let metrics = self.metrics();
-        metrics.enrichment().observe_backlog(events, age_us);
-        metrics.enrichment().observe_maps(&maps);
+        metrics.observe_backlog(events, age_us);
+        metrics.observe_enriched_maps(&maps);
     }
 }
 

@@ -17,7 +17,7 @@ pub(in crate::runtime) async fn export(grid: Grid) {
     loop {
         let renew = async {
             let samples = if grid.leader() == Some(grid.me()) { measure(&grid).await } else { Vec::new() };
-            grid.metrics().drift().set(samples);
+            grid.metrics().observe_drift(&samples);
             tokio::time::sleep(INTERVAL).await;
         };
         tokio::select! {

@@ -245,9 +245,7 @@ impl Driver {
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
-            Effect::Incident(map, incident) => {
-                incidents::count(shared.metrics.enrichment(), &map.name, &incident)
-            }
+            Effect::Incident(map, incident) => incidents::count(&shared.metrics, &map.name, &incident),
             Effect::Decided(decided) => {
                 shared.meters.decided(&decided);
                 shared.shares.decided(&decided);

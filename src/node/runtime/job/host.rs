@@ -133,6 +133,6 @@ impl Host for NodeHost {
     }
 
     fn count_window_errors(&self, feature: &str, rows: u64) {
-        self.grid.metrics().enrichment().window_errors(&self.job.map_name, feature).add(rows);
+        self.grid.metrics().window_errors(&self.job.map_name, feature).add(rows);
     }
 }

@@ -143,7 +143,7 @@ impl Service {
                 wal_bytes: lag.wal_bytes,
             });
         }
-        self.grid.metrics().connectors().observe(&samples);
+        self.grid.metrics().observe_connectors(&samples);
     }
 
     /// The kinds of the warnings that this node can tell from the catalog and its own task.
