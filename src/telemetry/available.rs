@@ -9,42 +9,71 @@ const GROUPS: &str = "/sys/fs/cgroup";
 
 /// The memory available to this process, in bytes; `None` without `/proc`.
 pub fn available_bytes() -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    let proc = |name: &str| read(&Path::new("/proc").join(name));
-    let machine = field(&proc("meminfo")?, "MemTotal:");
-    let groups = proc("self/cgroup").and_then(|groups| group_limit(&groups, read));
-    let space = || address_space(&proc("self/limits")?, &proc("self/status")?);
-    [machine, groups, space()].into_iter().flatten().min()
+    let physical = field(&read_proc("meminfo")?, "MemTotal:");
+
+    let mut of_groups = None;
+    if let Some(groups) = read_proc("self/cgroup") {
+        of_groups = group_limit(&groups, |path| fs::read_to_string(path).ok());
+    }
+
+    let mut of_address_space = None;
+    if let Some(limits) = read_proc("self/limits")
+        && let Some(status) = read_proc("self/status")
+    {
+        of_address_space = address_space(&limits, &status);
+    }
+
+    [physical, of_groups, of_address_space].into_iter().flatten().min()
 }
 
-/// The lowest limit of the process's cgroups and their ancestors. `groups` has a line for each hierarchy:
-/// `0::/path` for version 2, `4:memory:/path` for version 1.
+/// The text of a file under `/proc`.
+fn read_proc(name: &str) -> Option<String> {
+    fs::read_to_string(Path::new("/proc").join(name)).ok()
+}
+
+/// The lowest limit of the process's cgroups and their ancestors. `groups` is the text of
+/// `/proc/self/cgroup`, and `read` returns the text of a file.
 fn group_limit(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let limits = groups.lines().flat_map(|line| {
+    let mut limits = Vec::new();
+    for line in groups.lines() {
+        // Each line describes a hierarchy: `0::/path` for cgroups v2, `4:memory:/path` for v1.
         let mut parts = line.splitn(3, ':').skip(1);
         let controllers = parts.next().unwrap_or_default();
         let path = parts.next().unwrap_or_default();
-        let (mount, file) = match controllers {
-            "" => ("", "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => ("memory", "memory.limit_in_bytes"),
-            _ => return Vec::new(),
+
+        let (mount, file) = if controllers.is_empty() {
+            ("", "memory.max")
+        } else if controllers.split(',').any(|name| name == "memory") {
+            ("memory", "memory.limit_in_bytes")
+        } else {
+            continue;
         };
+
+        // The limit of an ancestor applies to the groups below it too. A group without a limit has `max` in
+        // its file, which does not parse as a number.
         let root = Path::new(GROUPS).join(mount);
-        let groups = Path::new(path.trim_start_matches('/')).ancestors();
-        // Without a limit the file says `max`.
-        let limit = |group: &Path| read(&root.join(group).join(file))?.trim().parse::<u64>().ok();
-        groups.filter_map(limit).collect()
-    });
-    limits.min()
+        for group in Path::new(path.trim_start_matches('/')).ancestors() {
+            if let Some(text) = read(&root.join(group).join(file))
+                && let Ok(limit) = text.trim().parse::<u64>()
+            {
+                limits.push(limit);
+            }
+        }
+    }
+    limits.into_iter().min()
 }
 
-/// The resident size at which the address space limit would be reached. A process maps much more than it
-/// uses, right from the start.
+/// The resident size at which the limit of `ulimit -v` would be reached; `None` if it is unlimited. The
+/// arguments are the texts of `/proc/self/limits` and `/proc/self/status`.
 fn address_space(limits: &str, status: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max address space"))?;
-    let limit: u64 = line.split_whitespace().next()?.parse().ok()?;
-    let left = limit.saturating_sub(field(status, "VmSize:")?);
-    Some(field(status, "VmRSS:")?.saturating_add(left))
+    let soft_limit: u64 = line.split_whitespace().next()?.parse().ok()?;
+
+    // A process maps much more than it uses, right from the start. So it can grow only by the address space
+    // that is not mapped yet.
+    let mapped = field(status, "VmSize:")?;
+    let resident = field(status, "VmRSS:")?;
+    Some(resident.saturating_add(soft_limit.saturating_sub(mapped)))
 }
 
 #[cfg(test)]

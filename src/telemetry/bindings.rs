@@ -11,7 +11,9 @@ use super::{
 /// The counters of one binding. Keep them for as long as the binding is compiled.
 #[derive(Clone, Debug)]
 pub struct BindingMetrics {
+    /// The rows by outcome, at [`Outcome::index`].
     outcomes: [Arc<Counter>; Outcome::ALL.len()],
+    /// The node's totals over all bindings.
     traffic: Arc<TrafficCounters>,
 }
 

@@ -1,4 +1,5 @@
-//! Metrics of labels, context and computed columns.
+//! Metrics of enrichment, which adds values to a row as it is written: labels for training, context from
+//! other partitions, and computed columns.
 
 use super::metrics::Metrics;
 
@@ -23,24 +24,30 @@ impl Metrics {
     /// Keeps the counters of these maps and drops all others; call it before rendering. Missing counters
     /// start at 0, because Prometheus does not see the increase with which a series first appears.
     pub fn observe_enriched_maps(&self, maps: &[EnrichedMap<'_>]) {
-        let mut sections = vec![];
-        let mut delivering = vec![];
-        let mut computed = vec![];
-        let mut conditional = vec![];
-        let mut labelled = vec![];
+        // Collect the label values of each family.
+        let mut features = Vec::new();
+        let mut sections = Vec::new();
+        let mut columns = Vec::new();
+        let mut maps_with_deliveries = Vec::new();
+        let mut maps_with_labels = Vec::new();
         for map in maps {
-            conditional.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
+            features.extend(map.conditional_features.iter().map(|feature| vec![map.name, *feature]));
             sections.extend(map.sections.iter().map(|section| vec![map.name, section.as_str()]));
-            delivering.extend(map.has_deliveries.then(|| vec![map.name]));
-            labelled.extend(map.has_labels.then(|| vec![map.name]));
-            computed.extend(map.computed.iter().map(|column| vec![map.name, *column]));
+            columns.extend(map.computed.iter().map(|column| vec![map.name, *column]));
+            if map.has_deliveries {
+                maps_with_deliveries.push(vec![map.name]);
+            }
+            if map.has_labels {
+                maps_with_labels.push(vec![map.name]);
+            }
         }
-        self.families.window_errors.set_series(&conditional);
+
+        self.families.window_errors.set_series(&features);
         self.families.missed_reads.set_series(&sections);
-        self.families.late_deliveries.set_series(&delivering);
-        self.families.unordered_writes.set_series(&delivering);
-        self.families.compute_errors.set_series(&computed);
-        self.families.ignored_reports.set_series(&labelled);
+        self.families.compute_errors.set_series(&columns);
+        self.families.late_deliveries.set_series(&maps_with_deliveries);
+        self.families.unordered_writes.set_series(&maps_with_deliveries);
+        self.families.ignored_reports.set_series(&maps_with_labels);
     }
 
     /// Sets the number of undelivered events, and the age of the oldest in microseconds; call it before

@@ -1,4 +1,4 @@
-//! Metric families.
+//! Metric families: the series that share a name, found by their label values.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,9 @@ pub(super) struct Family<S> {
     name: &'static str,
     help: &'static str,
     labels: &'static [&'static str],
+    /// Creates a series that has counted nothing yet.
     empty: fn() -> S,
+    /// The key is the labels as a scrape shows them, such as `map="cards",kind="put"`.
     series: Mutex<BTreeMap<String, Arc<S>>>,
 }
 
@@ -33,7 +35,7 @@ impl<S: Series> Family<S> {
         Family { name, help, labels, empty, series: Mutex::default() }
     }
 
-    /// The series of these label values, in the order of the family's labels.
+    /// The series of these label values, in the order of the family's labels. It is created on first use.
     pub(super) fn with(&self, values: &[&str]) -> Arc<S> {
         let key = self.key(values);
         Arc::clone(self.series.lock().entry(key).or_insert_with(|| Arc::new((self.empty)())))
@@ -52,25 +54,38 @@ impl<S: Series> Family<S> {
     /// Keeps the series of these label values, creates those that are missing, and drops all others.
     pub(super) fn set_series(&self, wanted: &[Vec<&str>]) {
         let keys: Vec<String> = wanted.iter().map(|values| self.key(values)).collect();
+
         let mut series = self.series.lock();
         let mut before = std::mem::take(&mut *series);
         for key in keys {
-            let kept = before.remove(&key);
-            series.entry(key).or_insert_with(|| kept.unwrap_or_else(|| Arc::new((self.empty)())));
+            // If `wanted` has the same values twice, the second must not replace the series that was kept.
+            if series.contains_key(&key) {
+                continue;
+            }
+            let kept = before.remove(&key).unwrap_or_else(|| Arc::new((self.empty)()));
+            series.insert(key, kept);
         }
     }
 
+    /// Formats the labels with these values.
     fn key(&self, values: &[&str]) -> String {
         debug_assert_eq!(values.len(), self.labels.len(), "{}", self.name);
+
         let pairs: Vec<String> =
             self.labels.iter().zip(values).map(|(name, value)| pair(name, value)).collect();
         pairs.join(",")
     }
 
+    /// Writes the family in the Prometheus text format. A family without series still has its two header
+    /// lines.
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         writeln!(out, "# HELP {} {}", self.name, self.help)?;
         writeln!(out, "# TYPE {} {}", self.name, S::TYPE)?;
-        self.series.lock().iter().try_for_each(|(labels, series)| series.write(out, self.name, labels))
+
+        for (labels, series) in self.series.lock().iter() {
+            series.write(out, self.name, labels)?;
+        }
+        Ok(())
     }
 }
 

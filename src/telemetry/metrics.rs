@@ -40,10 +40,13 @@ impl Outcome {
 
     /// The outcome of a result.
     pub fn of<T>(result: &Result<T>) -> Self {
-        result.as_ref().map_or_else(|error| Outcome::Refused(error.class), |_| Outcome::Ok)
+        match result {
+            Ok(_) => Outcome::Ok,
+            Err(error) => Outcome::Refused(error.class),
+        }
     }
 
-    /// The label's value.
+    /// The value of the label `outcome`.
     pub fn name(self) -> &'static str {
         match self {
             Outcome::Ok => "ok",
@@ -133,6 +136,7 @@ fn write_process(out: &mut String) -> fmt::Result {
     out.push_str("# HELP process_cpu_seconds_total CPU time used.\n");
     out.push_str("# TYPE process_cpu_seconds_total counter\n");
     series::line(out, "process_cpu_seconds_total", "", "", process::cpu_us() as f64 / 1e6)?;
+
     if let Some(bytes) = process::resident_bytes() {
         out.push_str("# HELP process_resident_memory_bytes Memory held.\n");
         out.push_str("# TYPE process_resident_memory_bytes gauge\n");

@@ -1,4 +1,6 @@
 //! Metrics of client operations, by map and kind.
+//!
+//! A [`Tally`](crate::Tally) counts the operations, and adds its counts to the series that it gets here.
 
 use std::sync::Arc;
 
@@ -19,8 +21,9 @@ pub(super) type SeriesKey = (Option<MapId>, Kind);
 /// The series of one kind of operation on one map.
 #[derive(Debug)]
 pub(super) struct OperationSeries {
+    /// The value of the label `map`, which is needed to remove the series after the map is gone.
     map: String,
-    /// By [`Outcome::index`].
+    /// The operations by outcome, at [`Outcome::index`].
     pub(super) totals: [Arc<Counter>; Outcome::ALL.len()],
     pub(super) durations: Arc<Histogram>,
 }
@@ -32,24 +35,36 @@ impl Metrics {
         if let Some(series) = self.operation_cache.read().get(&(id, kind)) {
             return series.clone();
         }
+
+        // Operations on maps that do not exist share the empty name. Otherwise a client could create any
+        // number of series by making up names.
         let map = name.unwrap_or_default();
-        let create = || OperationSeries {
-            map: map.to_owned(),
-            totals: Outcome::ALL.map(|outcome| self.operations(map, kind.name(), outcome.name())),
-            durations: self.operation_durations(map, kind.name()),
-        };
-        self.operation_cache.write().entry((id, kind)).or_insert_with(|| Arc::new(create())).clone()
+
+        // Another thread may have added the entry since the read lock was released.
+        let mut cache = self.operation_cache.write();
+        let series = cache.entry((id, kind)).or_insert_with(|| {
+            Arc::new(OperationSeries {
+                map: map.to_owned(),
+                totals: Outcome::ALL.map(|outcome| self.operations(map, kind.name(), outcome.name())),
+                durations: self.operation_durations(map, kind.name()),
+            })
+        });
+        series.clone()
     }
 
-    /// Drops the series of operations on maps that no longer exist. A map that has taken over the name
-    /// continues them.
+    /// Drops the series of operations on maps that no longer exist.
     pub fn retain_maps(&self, exists: impl Fn(MapId) -> bool) {
-        let mut known = self.operation_cache.write();
-        let dropped = Vec::from_iter(known.extract_if(.., |(map, _), _| map.is_some_and(|map| !exists(map))));
+        let mut cache = self.operation_cache.write();
+        let dropped: Vec<_> = cache.extract_if(.., |(map, _), _| map.is_some_and(|id| !exists(id))).collect();
+
         for ((_, kind), series) in dropped {
-            if known.iter().any(|((_, other), kept)| *other == kind && kept.map == series.map) {
+            // A map that was dropped and created again has a new id but the same name, and so the same
+            // series. Those must stay.
+            let is_shared = cache.iter().any(|((_, other), kept)| *other == kind && kept.map == series.map);
+            if is_shared {
                 continue;
             }
+
             self.families.operation_durations.remove(&[&series.map, kind.name()]);
             for outcome in Outcome::ALL {
                 self.families.operations.remove(&[&series.map, kind.name(), outcome.name()]);

@@ -17,12 +17,13 @@ pub fn resident_bytes() -> Option<u64> {
     if STATUS.get().is_none() {
         let _ = STATUS.set(File::open("/proc/self/status").ok()?);
     }
+
     let mut text = [0; 8 << 10];
     let length = STATUS.get()?.read_at(&mut text, 0).ok()?;
     field(&String::from_utf8_lossy(&text[..length]), "VmRSS:")
 }
 
-/// The bytes in a line of `/proc` such as `VmRSS:  1024 kB`.
+/// Finds the line that begins with `name`, such as `VmRSS:  1024 kB`, and returns its size in bytes.
 pub(super) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

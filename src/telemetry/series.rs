@@ -52,7 +52,7 @@ impl Series for Counter {
     }
 }
 
-/// A gauge with a fraction.
+/// A gauge with a fraction. It stores the bits of an `f64`, for which there is no atomic type.
 #[derive(Debug, Default)]
 pub struct FloatGauge(AtomicU64);
 
@@ -162,6 +162,7 @@ impl Scale {
 #[derive(Debug)]
 pub struct Histogram {
     scale: Scale,
+    /// The number of values in each bucket, without those of the buckets before it.
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
@@ -197,6 +198,8 @@ impl Series for Histogram {
 
     fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result {
         let comma = if labels.is_empty() { "" } else { "," };
+
+        // Prometheus's buckets are cumulative: each counts all values up to its bound, `le`.
         let mut total = 0;
         for (index, count) in self.counts.iter().enumerate() {
             total += count.load(Relaxed);
@@ -206,12 +209,13 @@ impl Series for Histogram {
             };
             line(out, name, "_bucket", &format!("{labels}{comma}le=\"{bound}\""), total)?;
         }
+
         line(out, name, "_sum", labels, self.sum.load(Relaxed) as f64 / self.scale.per_shown)?;
         line(out, name, "_count", labels, total)
     }
 }
 
-/// Writes one sample line.
+/// Writes one sample line, such as `name_suffix{a="b"} 1`.
 pub(super) fn line(
     out: &mut String,
     name: &str,

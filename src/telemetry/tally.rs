@@ -1,4 +1,7 @@
 //! Unsynchronised operation counters, flushed to the shared metrics in batches.
+//!
+//! If every operation updated a shared atomic, the cores would contend for its cache line. So the code that
+//! answers operations owns a [`Tally`], counts in its plain integers, and flushes it from time to time.
 
 use std::sync::Arc;
 
@@ -30,7 +33,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The label's value.
+    /// The value of the label `kind`.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Put => "put",
@@ -58,10 +61,14 @@ struct SeriesTally {
     counts: Option<Counts>,
 }
 
+/// The operations since the last flush.
 #[derive(Debug, Default)]
 struct Counts {
+    /// Their number by outcome, at [`Outcome::index`].
     outcomes: [u64; Outcome::ALL.len()],
+    /// Their number by bucket of [`DURATION`].
     buckets: [u64; DURATION.buckets()],
+    /// The sum of their durations.
     sum_us: u64,
 }
 
@@ -74,22 +81,28 @@ impl Tally {
     /// Counts one operation that took `duration_us` from its decoding to its reply.
     pub fn count(&mut self, map: MapLabel<'_>, kind: Kind, outcome: Outcome, duration_us: u64) {
         let key = (map.map(|(id, _)| id), kind);
-        let found = self.tallies.iter().position(|tally| tally.key == key);
-        let index = found.unwrap_or_else(|| self.add(key, self.metrics.operation_series(map, kind)));
+        let index = match self.tallies.iter().position(|tally| tally.key == key) {
+            Some(index) => index,
+            None => self.add(key, self.metrics.operation_series(map, kind)),
+        };
+
         let counts = self.tallies[index].counts.get_or_insert_default();
         counts.outcomes[outcome.index()] += 1;
         counts.buckets[DURATION.bucket(duration_us)] += 1;
         counts.sum_us += duration_us;
     }
 
-    /// Returns the index of the new tally.
+    /// Starts to count another pair of map and kind, and returns its index in `tallies`.
     fn add(&mut self, key: SeriesKey, series: Arc<OperationSeries>) -> usize {
         if self.tallies.len() == MAX_TALLIES {
-            // Evicts the newest, so that a client that cycles through more still finds the others.
+            // Evict the newest entry, not the oldest. A client that cycles through more than `MAX_TALLIES`
+            // pairs would otherwise miss every time.
             self.flush();
             self.tallies.pop();
         }
-        // Most pipelines execute a single operation.
+
+        // Most tallies only ever count a single operation, so `Vec`'s initial capacity of four would be
+        // wasted.
         self.tallies.reserve_exact(1);
         self.tallies.push(SeriesTally { key, series, counts: None });
         self.tallies.len() - 1
@@ -107,26 +120,37 @@ impl Tally {
 }
 
 impl Counts {
+    /// Adds the counts to the series that Prometheus scrapes.
     fn add_to_series(&self, series: &OperationSeries) {
-        nonzero(&self.outcomes).for_each(|(outcome, count)| series.totals[outcome].add(count));
+        for (outcome, count) in nonzero(&self.outcomes) {
+            series.totals[outcome].add(count);
+        }
+
+        // A histogram has one sum for all its buckets, so the whole sum is added with the first bucket.
         let mut sum_us = self.sum_us;
         for (bucket, count) in nonzero(&self.buckets) {
-            series.durations.add(bucket, count, std::mem::take(&mut sum_us));
+            series.durations.add(bucket, count, sum_us);
+            sum_us = 0;
         }
     }
 
+    /// Adds the counts to the node's totals over all maps.
     fn add_to_traffic(&self, kind: Kind, traffic: &TrafficCounters) {
         let succeeded = if kind == Kind::Get { &traffic.reads } else { &traffic.writes };
         for (outcome, count) in nonzero(&self.outcomes) {
             match Outcome::ALL[outcome] {
                 Outcome::Ok => succeeded.add(count),
-                // The expected answer to a conditional write that loses.
+                // A conflict is no error: it is the expected answer to a conditional write that loses.
                 Outcome::Refused(Class::Conflict) => {}
                 Outcome::Refused(_) => traffic.errors.add(count),
             }
         }
+
+        // Only quantiles are read from this histogram, so it needs no sum.
         if kind != Kind::Get {
-            nonzero(&self.buckets).for_each(|(bucket, count)| traffic.write_durations.add(bucket, count, 0));
+            for (bucket, count) in nonzero(&self.buckets) {
+                traffic.write_durations.add(bucket, count, 0);
+            }
         }
     }
 }

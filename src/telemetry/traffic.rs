@@ -1,4 +1,7 @@
 //! The traffic of a node over all maps, from which it computes its recent rates.
+//!
+//! [`TrafficCounters`] only ever grow. A [`Traffic`] is a copy of them at one moment, or the difference
+//! between two such copies.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +34,13 @@ pub struct Traffic {
 
 impl TrafficCounters {
     pub(super) fn new() -> Self {
-        let [writes, reads, errors, scores] = Default::default();
-        TrafficCounters { writes, reads, errors, scores, write_durations: Histogram::new(DURATION) }
+        TrafficCounters {
+            writes: Counter::new(),
+            reads: Counter::new(),
+            errors: Counter::new(),
+            scores: Counter::new(),
+            write_durations: Histogram::new(DURATION),
+        }
     }
 
     pub(super) fn read(&self) -> Traffic {
@@ -57,12 +65,18 @@ impl Traffic {
         self.combine(other, u64::saturating_add)
     }
 
-    /// Splits the counts into so many parts, which are as equal as possible, and add up to them.
+    /// Splits the counts into `parts` parts that are as equal as possible: 7 becomes 3, 2 and 2.
     pub fn split(&self, parts: u64) -> impl Iterator<Item = Traffic> {
-        (0..parts)
-            .map(move |part| self.combine(self, |total, _| total / parts + u64::from(part < total % parts)))
+        (0..parts).map(move |part| {
+            self.combine(self, |total, _| {
+                // The first parts each take one of the remainder.
+                let extra = if part < total % parts { 1 } else { 0 };
+                total / parts + extra
+            })
+        })
     }
 
+    /// Applies `by` to each count of `self` and the same count of `other`.
     fn combine(&self, other: &Traffic, by: impl Fn(u64, u64) -> u64) -> Traffic {
         Traffic {
             writes: by(self.writes, other.writes),
@@ -79,14 +93,24 @@ impl Traffic {
     /// bucket, as Prometheus's `histogram_quantile` does, and is at most the highest bound, 10 s.
     pub fn write_quantile_us(&self, quantile: f64) -> Option<f64> {
         let total = self.write_durations.iter().sum::<u64>();
-        let mut rank = (total > 0).then_some(quantile * total as f64)?;
+        if total == 0 {
+            return None;
+        }
+
+        // Find the bucket of the write with this rank. The rank counts from the start of the current bucket.
+        let mut rank = quantile * total as f64;
         let mut lower = 0.0;
         for (&count, &upper) in self.write_durations.iter().zip(DURATION.bounds) {
-            if count > 0 && rank <= count as f64 {
-                return Some(lower + (upper as f64 - lower) * rank / count as f64);
+            let count = count as f64;
+            let upper = upper as f64;
+            if count > 0.0 && rank <= count {
+                return Some(lower + (upper - lower) * rank / count);
             }
-            (rank, lower) = (rank - count as f64, upper as f64);
+            rank -= count;
+            lower = upper;
         }
+
+        // The write is in the last bucket, which has no upper bound to interpolate to.
         Some(lower)
     }
 }
