@@ -153,9 +153,34 @@ fn sources() -> Vec<Source> {
         let text = std::fs::read_to_string(path).unwrap();
         let path = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
         let code = text.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n");
+
+        // The rules search for whole paths such as `std::fs`, which `use std::{fs, io}` does not contain.
+        let code = format!("{code}\n{}", paths_in_groups(&code).join("\n"));
         Source { module: module_at(&modules, &path), path, code, lines: text.lines().count() }
     };
     paths.iter().map(read).filter(|source| !source.path.ends_with("lib.rs")).collect()
+}
+
+/// The full paths that the `use` declarations with braces import: `use a::{b, c::d}` gives `a::b` and
+/// `a::c::d`.
+fn paths_in_groups(code: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (at, _) in code.match_indices("use ").filter(|(at, _)| is_start(code, *at)) {
+        let tree = code[at + "use ".len()..].split(';').next().unwrap();
+        let mut prefixes = Vec::new();
+        for piece in tree.split_inclusive(['{', ',', '}']) {
+            let segment = piece.trim_end_matches(['{', ',', '}']).trim();
+            if piece.ends_with('{') {
+                prefixes.push(segment);
+            } else if !segment.is_empty() && !prefixes.is_empty() {
+                paths.push(prefixes.concat() + segment);
+            }
+            if piece.ends_with('}') {
+                prefixes.pop();
+            }
+        }
+    }
+    paths
 }
 
 /// The module that the file at `path` is in.
@@ -390,4 +415,13 @@ fn groups_and_single_paths_are_read() {
     let expected =
         [("crate", "types"), ("core", "expr"), ("core", "store"), ("core", "feed"), ("engine", "Model")];
     assert_eq!(found, expected);
+}
+
+#[test]
+fn nested_groups_are_written_out() {
+    let code = "use a::b;\nuse std::{\n    fs,\n    sync::{Arc, Mutex},\n    time::Duration,\n};";
+    assert_eq!(
+        paths_in_groups(code),
+        ["std::fs", "std::sync::Arc", "std::sync::Mutex", "std::time::Duration"]
+    );
 }
