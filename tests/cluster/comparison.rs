@@ -183,11 +183,10 @@ async fn a_resumed_backtest_keeps_the_rows_that_it_has_tested() {
     let backtest = Backtest { binding: BINDING.into(), baseline: Baseline::Stable, ..Default::default() };
     run(&client, backtest).await.unwrap();
 
-    // The backtest is started again. Lost partitions keep it from ending.
+    // The backtest is started again, and the partitions of a dead node keep it from ending. That node must
+    // not return: rebalancing could move the backtest to it, and a backtest that moves starts over.
     cluster.kill(2);
-    cluster.restart(2).await;
-    let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());
-    cluster.wait_until("the partitions of the restarted node are lost", has_lost).await;
+    cluster.wait_until("the node is down", |grid| grid.catalog().up().len() == 2).await;
     cluster.grid(0).propose(repeated_on(cluster.grid(0))).await.unwrap();
     cluster
         .wait_until("it has tested rows", |grid| {
@@ -196,7 +195,7 @@ async fn a_resumed_backtest_keeps_the_rows_that_it_has_tested() {
         .await;
     let tested = client.call(PauseJob { job: 2 }).await.unwrap().done.unwrap();
 
-    control(&cluster, &client, ResetLost::default()).await;
+    control(&cluster, &client, ResetLost { unavailable: true }).await;
     map.remove_where("__key >= 0").await.unwrap();
     assert_eq!(map.size().await.unwrap(), 0);
     client.call(ResumeJob { job: 2 }).await.unwrap();
