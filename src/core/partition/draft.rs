@@ -1,4 +1,7 @@
 //! The buffer in which the stages of a write build its row.
+//!
+//! A row arrives as packed bytes, and several stages add values to it: features, context, scores, decisions.
+//! A [`Draft`] lets them all edit one buffer, instead of copying the row at each stage.
 
 use std::{mem, ops::Deref};
 
@@ -12,11 +15,13 @@ use embergrid_types::Result;
 pub(crate) enum Draft {
     /// A request or a score task may hold these bytes too.
     Shared(Bytes),
+    /// The draft is the only owner of these bytes.
     Owned(Vec<u8>),
 }
 
 impl Draft {
-    /// A handle of the row. The next edit needs no copy if the handle has been dropped by then.
+    /// Returns a reference-counted handle of the row. The next edit needs no copy if the handle has been
+    /// dropped by then.
     pub(crate) fn share(&mut self) -> Bytes {
         match self {
             Draft::Shared(row) => row.clone(),
@@ -28,11 +33,11 @@ impl Draft {
         }
     }
 
-    /// Changes the row. `growth` bounds the bytes that `change` adds to its texts.
+    /// Changes the row. `growth` is an upper bound of the bytes that `change` adds to its texts.
     ///
     /// # Errors
-    /// `invalid` if the row would get too long, which leaves it unchanged. Those of `change` may leave a part
-    /// of its work.
+    /// `invalid` if the row would get too long, which leaves it unchanged. If `change` itself fails, the row
+    /// may keep a part of its edits.
     #[inline]
     pub(crate) fn edit(
         &mut self,
@@ -46,11 +51,15 @@ impl Draft {
             Some(editor) => editor,
             None => Editor::new(schema, self)?,
         };
-        let changed = change(&mut editor);
-        if is_in_place || changed.is_ok() {
+
+        let result = change(&mut editor);
+
+        // An editor that works in place has taken the draft's buffer, and must give it back even after an
+        // error. A failed copy is simply dropped.
+        if is_in_place || result.is_ok() {
             *self = Draft::Owned(editor.finish()?);
         }
-        changed
+        result
     }
 
     /// Sets columns. The errors are those of [`edit`](Self::edit).
@@ -58,13 +67,16 @@ impl Draft {
         self.edit(schema, text_bytes(values), |editor| editor.set_all(values))
     }
 
-    /// The buffer, if nobody else holds it, and the row stays within its limit.
+    /// The buffer, if it may be edited in place: it has no other owner, and `growth` more bytes cannot make
+    /// the row too long.
     fn buffer(&mut self, growth: usize) -> Option<&mut Vec<u8>> {
         if let Draft::Shared(row) = self
             && row.is_unique()
         {
             *self = Draft::Owned(mem::take(row).into());
         }
+
+        // A packed row ends with up to one flag bit for each column, which an edit may add too.
         match self {
             Draft::Owned(row) if row.len() + growth + MAX_COLUMNS / 8 <= MAX_ROW_BYTES => Some(row),
             _ => None,
@@ -72,7 +84,7 @@ impl Draft {
     }
 }
 
-/// The bytes that values add to a row at most.
+/// An upper bound of the bytes that these values add to a row. Only texts and byte strings make it longer.
 pub(crate) fn text_bytes(values: &[(usize, Scalar<'_>)]) -> usize {
     let bytes = values.iter().map(|(_, value)| match value {
         Scalar::Str(text) => text.len(),
@@ -121,6 +133,7 @@ mod tests {
         let held = draft.share();
         draft.set_all(&schema, &[(1, Scalar::Str("y"))]).unwrap();
         assert!(RowRef::new(&schema, &held).unwrap().is_null(1));
+
         let address = draft.share().as_ptr();
         draft.set_all(&schema, &[(0, Scalar::Str("x"))]).unwrap();
         assert_eq!(draft.as_ptr(), address);

@@ -1,15 +1,16 @@
-//! A hash map for integer keys that are hashes or counters already.
+//! A hash map for integer keys that are hashes or counters already, such as the ids of operations. One
+//! multiplication hashes such a key, which is much cheaper than the standard library's SipHash.
 
 use std::{
     collections::HashMap,
     hash::{BuildHasherDefault, Hasher},
 };
 
-/// A map by hashes or counters.
+/// A hash map whose keys are hashes or counters.
 pub(crate) type IntMap<K, V> = HashMap<K, V, BuildHasherDefault<IntHasher>>;
 
-/// Multiplicative (Fibonacci) hashing of one integer. It spreads the low bits over the high ones, where the
-/// table takes its tags from.
+/// Multiplicative (Fibonacci) hashing of one integer. It spreads the key's low bits over the high bits of the
+/// hash, from which the table takes its tags.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IntHasher(u64);
 
@@ -19,7 +20,9 @@ impl Hasher for IntHasher {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+        for &byte in bytes {
+            self.write_u64(u64::from(byte));
+        }
     }
 
     fn write_u16(&mut self, number: u16) {

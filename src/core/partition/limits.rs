@@ -1,36 +1,40 @@
-//! Limits of one partition, and of the memory of its nodes.
+//! The limits that keep the memory of a partition bounded.
+//!
+//! [`Limits`] are settings, and apply to the queues and caches of a partition. [`KeyLimit`] changes at run
+//! time: it tells the primaries of a node how much memory is left for the answers that they keep under
+//! idempotency keys.
 
 use embergrid_types::{Error, ErrorDetail, KeyUser, NodeId, PartitionId};
 
 /// Limits of the memory that one partition takes beside its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Operations in progress: admitted and not answered.
+    /// The most operations in progress, which are those that are admitted and not yet answered.
     pub ops: usize,
-    /// Their bytes.
+    /// The most bytes of the operations in progress.
     pub op_bytes: usize,
-    /// Sessions whose answers are kept for retries. Beyond this, idle ones are evicted.
+    /// The most sessions whose answers are kept for retries. Beyond this, idle ones are evicted.
     pub sessions: usize,
-    /// Answers kept for one session, together with its requests in progress.
+    /// The most answers that are kept for one session, counting its requests in progress too.
     pub session_answers: usize,
-    /// Their bytes.
+    /// The most bytes of one session's kept answers.
     pub session_bytes: usize,
-    /// Bytes of kept answers, summed over all partitions that one node leads. Beyond this, idle sessions are
-    /// evicted.
+    /// The most bytes of kept answers, summed over all partitions that one node leads. Beyond this, idle
+    /// sessions are evicted.
     pub node_answer_bytes: usize,
     /// The time for which the answer to a request with an idempotency key is kept, in milliseconds.
     pub idempotency_window_ms: u32,
-    /// Committed entries that are retained for subscriptions that resume.
+    /// The most committed entries that are retained, so that subscriptions can resume.
     pub log_entries: usize,
-    /// Their bytes.
+    /// The most bytes of those retained entries.
     pub log_bytes: usize,
-    /// Bytes of committed entries that may be retained, beyond the two limits above, while a learner needs
-    /// them. A learner that is further behind is given up. The supervisor limits how many partitions a node
-    /// fills at one time, and so the total.
+    /// The bytes of committed entries that may be retained, beyond the two limits above, while a learner (a
+    /// new replica that is being filled) needs them. A learner that is further behind is given up. The
+    /// supervisor limits how many partitions a node fills at one time, and so the total.
     pub held_bytes: usize,
-    /// Stored rows of one map that are being rescored at one time.
+    /// The most stored rows of one map that are being rescored at one time.
     pub rescoring: usize,
-    /// The smallest in-sync set that may commit, with the primary.
+    /// The fewest in-sync replicas, including the primary, with which the partition may commit.
     pub min_in_sync: usize,
 }
 
@@ -53,31 +57,36 @@ impl Default for Limits {
     }
 }
 
-/// The new requests with idempotency keys that a node has memory for (rule 85).
+/// The new requests with idempotency keys that a node has memory for (protocol rule 85).
+///
+/// The answer to such a request is kept for retries, within a fixed share of the node's memory. The fuller
+/// that share is, the fewer requests are admitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyAdmission {
-    /// Keys take less than three quarters of their share.
+    /// All requests, while the answers take less than three quarters of the share.
     #[default]
     All,
-    /// The rest of the share is kept for clients that acknowledge their answers, and so take little of it.
+    /// Only numbered requests. The rest of the share is kept for their clients, which acknowledge their
+    /// answers and so take little of it.
     Numbered,
-    /// The share is full: an answer can only take the place of one that is acknowledged.
+    /// Only requests that acknowledge an earlier answer, which their own then replaces. The share is full.
     Replacing,
-    /// The share is exceeded, because longer answers have taken those places.
+    /// No requests. The share is exceeded, because longer answers have replaced shorter ones.
     Closed,
 }
 
 /// A node's admission of idempotency keys, by user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyLimit {
-    /// The admission that follows from the size of all keys.
+    /// The admission that follows from the total size of the kept answers.
     pub admission: KeyAdmission,
-    /// The only user that it applies to, while the others together hold little.
+    /// The only user to whom `admission` applies, while all others together hold little. With `None`, it
+    /// applies to all users.
     pub only: Option<KeyUser>,
 }
 
 impl KeyLimit {
-    /// The admission of a user's keys.
+    /// The admission that applies to this user's requests.
     pub fn of(self, user: KeyUser) -> KeyAdmission {
         if self.only.is_none_or(|only| only == user) { self.admission } else { KeyAdmission::All }
     }
@@ -86,9 +95,9 @@ impl KeyLimit {
 /// The error for a write that is refused because a node has reached its memory limit.
 #[cold]
 pub(crate) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
-    Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit")).detail(ErrorDetail::FullNode(node))
-        .hint(
-            "remove rows, drop the window states of idle entities (`embergrid map forget`), add a node or raise \
+    let message = format!("node {node}, which keeps partition {partition}, has reached its memory limit");
+    Error::overloaded(message).detail(ErrorDetail::FullNode(node)).hint(
+        "remove rows, drop the window states of idle entities (`embergrid map forget`), add a node or raise \
          `node.memory_limit`; reads, removals and writes that add no bytes go on",
-        )
+    )
 }

@@ -1,4 +1,8 @@
-//! The memory of the long values that writes look up (protocol rule 111).
+//! The interface through which a write reserves memory for long looked-up values (protocol rule 111).
+//!
+//! A lookup copies columns of another map's row into the row that is written, so a short request can grow
+//! into a long row. The write reserves that memory before it fetches the values. The node's budget implements
+//! the trait.
 
 use std::{any::Any, fmt::Debug};
 

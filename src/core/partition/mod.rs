@@ -1,6 +1,9 @@
 //! PURE: the state machine of a partition's replica.
 //!
-//! A [`Core`] handles inputs ([`Input`]) and returns effects ([`Effect`]). It has no clock, thread or socket.
+//! A partition is the unit of placement, replication and order: a share of the rows of all maps, with one
+//! log. One of its replicas is the primary, which orders the writes and replicates them to the others. A
+//! [`Core`] is one replica, in any role. Its worker hands it inputs ([`Input`]) and carries out the effects
+//! ([`Effect`]) that it returns. It has no clock, thread or socket, so the simulator runs the same code.
 //!
 //! The directories are layers. Each builds on the earlier ones in this list: it neither imports a later one,
 //! nor calls the methods that a later one adds to its types. **Start reading at `write`.**
@@ -26,8 +29,10 @@
 //! `tests/architecture/partition.rs` checks the imports against this list.
 //!
 //! Architecture invariants:
-//! - The store holds committed rows only. Uncommitted ones are visible only to the resolution of operations.
-//! - All operations are resolved here, not by the code that computes scores or sends replies.
+//! - The store holds committed rows only. Uncommitted ones are visible only to later writes, which must build
+//!   on them.
+//! - Every operation is resolved here: its effect on its row is decided in this module, and not by the code
+//!   that computes scores or sends replies.
 //! - Every change is an entry of the log, including metadata, expiry and the end of a session.
 //! - When the role is handed over, unresolved requests are forwarded, not refused.
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.

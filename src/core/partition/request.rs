@@ -1,4 +1,8 @@
 //! A request for a change of one row, and its outcome.
+//!
+//! The node builds a [`Request`] for each operation of a client, and posts it to the primary of the key's
+//! partition. The primary replies with an [`Outcome`] or an error. The records of source connectors and the
+//! rows of update jobs become requests too, inside the primary.
 
 use std::sync::Arc;
 
@@ -14,14 +18,14 @@ use crate::store::Record;
 /// A client's request for a change.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The recipient of the reply.
+    /// The reply address.
     pub origin: Origin,
     /// Identifies the request across retries; without it, a retry is another request.
     pub id: Option<RequestId>,
     /// The session's watermark: it has the answers to all requests below this number, and will not repeat
     /// them.
     pub acknowledged_below: u64,
-    /// A hash of the request, if it has an idempotency key: a retry must have the same (rule 85).
+    /// A hash of the request, if it has an idempotency key. A retry must have the same hash (rule 85).
     pub fingerprint: Fingerprint,
     /// The map.
     pub map: MapId,
@@ -29,11 +33,12 @@ pub struct Request {
     pub key: Key,
     /// The change.
     pub op: Op,
-    /// When the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
+    /// The time at which the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
     pub deadline_us: Option<u64>,
     /// The order relative to other writes of its client.
     pub precedence: Precedence,
-    /// The turns in its batch that the request has yet to take or to skip (rule 93).
+    /// The row's ranks among the rows of its batch that share a window state with it. Rows with higher ranks
+    /// wait until the request has either used or skipped each of these (rule 93).
     pub turns: Vec<Turn>,
 }
 
@@ -60,7 +65,7 @@ impl Request {
     }
 }
 
-/// Identifies the recipient of a reply. It is opaque to the core.
+/// A reply address, which identifies the recipient of a reply. It is opaque to the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     /// A connection of the node.
@@ -80,7 +85,7 @@ pub enum Op {
         mode: PutMode,
         /// Whether the reply includes the previous row.
         want_old: bool,
-        /// The row's time to live; the map's if none.
+        /// The row's time to live. With `None`, the map's applies.
         ttl: Option<Ttl>,
     },
     /// Removes a row.
@@ -94,7 +99,8 @@ pub enum Op {
     RemoveUnchanged {
         /// The version that the row must have.
         version: RowVersion,
-        /// The XXH3 hash that its value must have: scores change under the same version (rule 10).
+        /// The XXH3 hash that its value must have. The version alone would not do, because scores are added
+        /// to a row without changing its version (rule 10).
         value_hash: u64,
     },
     /// Computes the new row from the current one. The expiry stays. Refused if there is no row.
@@ -106,14 +112,14 @@ pub enum Op {
     Invoke(Arc<Invocation>),
     /// Sets a row's time to live. Its version stays.
     SetTtl {
-        /// Counted from now; for ever if none.
+        /// The time to live, counted from now. With `None`, the row never expires.
         ttl: Option<Ttl>,
     },
     /// Reads the features of the entity that is the key's affinity.
     Features {
-        /// The event time that the windows end at; now if none.
+        /// The event time at which the windows end. `None` means now.
         at: Option<Timestamp>,
-        /// The name of the entity in the context windows; none for the rolling features.
+        /// The name of the entity in the context windows, or `None` for the map's rolling features.
         entity: Option<String>,
     },
 }
@@ -125,28 +131,29 @@ impl Op {
     }
 }
 
-/// Names an operation that cannot be completed at once.
+/// Identifies an operation that has to wait, for example for its scores. A primary numbers them in ascending
+/// order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct OpId(pub(crate) u64);
 
 /// The condition under which a put writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PutMode {
-    /// Unconditional.
+    /// The put always writes.
     #[default]
     Always,
-    /// There is no row; otherwise the put is not applied.
+    /// The put writes only if there is no row, and is not applied otherwise.
     IfAbsent,
-    /// There is a row; otherwise the put is not applied.
+    /// The put writes only if there is a row, and is not applied otherwise.
     IfPresent,
-    /// The row has this version; otherwise a conflict.
+    /// The put writes only if the row has this version, and is a conflict otherwise.
     IfVersion(RowVersion),
-    /// Unconditional, and no score of the replaced row is kept.
+    /// The put always writes, and keeps no score of the row that it replaces.
     Rescore,
-    /// Never: the reply has the row with the features and scores that it would get.
+    /// The put never writes. Its reply has the row with the features and scores that it would get.
     DryRun,
-    /// Unconditional. A row that it creates in a map with context is history: it gets its context and its
-    /// scores from a replay.
+    /// The put always writes. A row that it creates in a map with context is history: it gets its context and
+    /// its scores later, from a replay of all rows.
     History,
 }
 
@@ -174,19 +181,19 @@ pub struct Outcome {
     pub too_late: bool,
     /// The write was a put of an event that was stored already.
     pub overwrote: bool,
-    /// The write stopped waiting for its turn, and may not have counted an earlier row of its batch (rule
-    /// 93).
+    /// The write stopped waiting for the earlier rows of its batch, so its features may not count all of them
+    /// (rule 93).
     pub unordered: bool,
-    /// The columns that the write has corrected after a window counted them, if any. A thin pointer, as
-    /// `value` is.
+    /// The columns that the write has corrected after a window counted them, if any. Like `value`, it is a
+    /// thin pointer to keep the outcome small.
     pub uncounted: Option<Arc<Vec<String>>>,
     /// The columns whose written values were [ignored](Self::ignored()), if any.
     pub ignored: Option<Arc<Vec<String>>>,
     /// The answer is to a repeat with an idempotency key, and lacks the previous row, which was too long to
     /// keep, or was purged.
     pub old_omitted: bool,
-    /// The value that a processor has returned, as JSON; none for null. A thin pointer, because every entry
-    /// has an outcome.
+    /// The value that a processor has returned, as JSON, or `None` for null. It is a thin pointer, because
+    /// every log entry has space for an outcome.
     pub value: Option<Arc<String>>,
 }
 
@@ -206,20 +213,22 @@ impl Outcome {
         self.value.as_deref().map_or("null", String::as_str)
     }
 
-    /// Whether a purge has reduced the written row to its scores and decisions (rule 96).
+    /// Whether a purge has reduced the written row to its scores and decisions (rule 96). Such a row has the
+    /// version 0.
     pub fn has_only_scores(&self) -> bool {
         self.version.is_some() && self.record.as_ref().is_some_and(|row| row.row_version() == RowVersion(0))
     }
 
-    /// The bytes of its rows and its value.
+    /// The bytes that the outcome holds on the heap: its rows and its [`value_size`](Self::value_size).
     pub(super) fn size(&self) -> usize {
-        [&self.old, &self.record].into_iter().flatten().map(Record::size).sum::<usize>() + self.value_size()
+        let rows: usize = [&self.old, &self.record].into_iter().flatten().map(Record::size).sum();
+        rows + self.value_size()
     }
 
-    /// The bytes of its value and of its names of columns.
+    /// The bytes of the processor's value, and of the names of uncounted and ignored columns.
     pub(super) fn value_size(&self) -> usize {
-        let names: usize =
-            self.uncounted().iter().chain(self.ignored()).map(|name| size_of::<String>() + name.len()).sum();
-        names + self.value.as_ref().map_or(0, |value| value.len())
+        let names = self.uncounted().iter().chain(self.ignored());
+        let name_bytes: usize = names.map(|name| size_of::<String>() + name.len()).sum();
+        name_bytes + self.value.as_ref().map_or(0, |value| value.len())
     }
 }

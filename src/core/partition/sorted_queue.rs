@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
-/// A sorted ring buffer. At its ends it takes a fraction of the instructions of a B-tree. Elsewhere it moves
-/// items, so it suits the operations in flight, and no backlog.
+/// A ring buffer that is sorted by key.
+///
+/// An insertion at the back or a removal at the front takes a fraction of the instructions of a B-tree.
+/// Anywhere else, it has to move items. So the queue suits the operations in flight, but not a long backlog.
 #[derive(Debug)]
 pub(crate) struct SortedQueue<K, V = ()>(VecDeque<(K, V)>);
 
@@ -33,15 +35,16 @@ impl<K: Copy + Ord, V> SortedQueue<K, V> {
 
     #[inline]
     pub(crate) fn get(&self, key: K) -> Option<&V> {
-        self.search(key).ok().map(|at| &self.0[at].1)
+        self.search(key).ok().map(|index| &self.0[index].1)
     }
 
+    /// Inserts a value, or replaces the one that the key has.
     #[inline]
     pub(crate) fn insert(&mut self, key: K, value: V) {
         match self.search(key) {
-            Err(at) if at == self.len() => self.0.push_back((key, value)),
-            Err(at) => self.0.insert(at, (key, value)),
-            Ok(at) => self.0[at].1 = value,
+            Err(index) if index == self.len() => self.0.push_back((key, value)),
+            Err(index) => self.0.insert(index, (key, value)),
+            Ok(index) => self.0[index].1 = value,
         }
     }
 
@@ -49,8 +52,8 @@ impl<K: Copy + Ord, V> SortedQueue<K, V> {
     pub(crate) fn remove(&mut self, key: K) {
         if self.first() == Some(key) {
             self.0.pop_front();
-        } else if let Ok(at) = self.search(key) {
-            self.0.remove(at);
+        } else if let Ok(index) = self.search(key) {
+            self.0.remove(index);
         }
     }
 
@@ -58,6 +61,8 @@ impl<K: Copy + Ord, V> SortedQueue<K, V> {
         self.0.retain(|(key, _)| is_kept(key));
     }
 
+    /// Binary search, with a shortcut for a key above all others. An `Err` has the index at which the key
+    /// would be inserted.
     #[inline]
     fn search(&self, key: K) -> Result<usize, usize> {
         match self.0.back() {

@@ -1,4 +1,8 @@
 //! Timeouts and intervals of replication.
+//!
+//! A primary sends heartbeats to the other replicas of its partition. With its answer, a replica grants a
+//! *lease*: it promises not to take over for a while, and the primary serves only while it holds these
+//! promises.
 
 use embergrid_base::mutant::Mutant;
 
@@ -7,17 +11,20 @@ use embergrid_base::mutant::Mutant;
 pub struct Timing {
     /// The duration of a lease at the primary, counted from when it sent the heartbeat.
     pub lease_us: u64,
-    /// Interval of the primary's heartbeats.
+    /// The interval of the primary's heartbeats.
     pub beacon_us: u64,
-    /// Retransmission timeout of entries.
+    /// The retransmission timeout of entries.
     pub retry_us: u64,
-    /// Failure timeout: a replica that has not acknowledged entries or heartbeats for so long is reported.
+    /// The failure timeout: a replica that has not acknowledged entries or heartbeats for so long is
+    /// reported.
     pub failure_us: u64,
-    /// The timeout after which a proposal without an outcome is made again.
+    /// The timeout after which a proposal to change the configuration is made again, if it has no outcome
+    /// yet.
     pub proposal_us: u64,
-    /// Interval of anti-entropy.
+    /// The interval of anti-entropy, in which the primary compares the checksums of the replicas.
     pub compare_us: u64,
-    /// The time for which an unverified primary waits for silent nodes that may have a newer copy.
+    /// The time for which a primary that has restarted from its disk waits for silent nodes that may have a
+    /// newer copy.
     pub survey_us: u64,
 }
 
@@ -36,13 +43,13 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The time of the heartbeats after those at `now_us`.
+    /// The time of the first heartbeat after `now_us`.
     pub(crate) fn next_beacon_us(&self, now_us: u64) -> u64 {
         next_multiple_us(now_us, self.beacon_us)
     }
 
     /// The duration of a lease at the replica that granted it, counted from the receipt of the heartbeat. It
-    /// outlasts the lease at the primary by the drift that clocks may have (5 %), and a margin.
+    /// outlasts the lease at the primary by the drift that clocks may have (5 %), and a margin of 25 ms.
     pub fn grant_us(&self) -> u64 {
         if Mutant::GrantsTooShort.is_on() {
             return self.lease_us;
@@ -51,8 +58,8 @@ impl Timing {
     }
 }
 
-/// The next multiple of a period. The heartbeats of all partitions are sent at the same moments, so that one
-/// packet carries those for one node.
+/// The first multiple of a period after `now_us`. Aligning timers in this way sends the heartbeats of all
+/// partitions at the same moments, so that one packet carries all those for one node.
 pub(crate) fn next_multiple_us(now_us: u64, period_us: u64) -> u64 {
     let period_us = period_us.max(1);
     (now_us / period_us).saturating_add(1).saturating_mul(period_us)

@@ -1,4 +1,9 @@
-//! Admission control: limits the operations between their arrival and their reply.
+//! Admission control: limits the number and the bytes of a partition's operations between their arrival and
+//! their reply.
+//!
+//! An operation counts while it waits, for example for its scores or for the commit of its entry. A full
+//! partition refuses new requests as `overloaded` instead of queueing them, and their clients retry (protocol
+//! rule 12).
 
 use embergrid_types::Error;
 
@@ -23,17 +28,19 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// The bytes of the request, and as many reserved for its reply.
+    /// The cost of a request: a fixed overhead, its key, and its value twice, because the reply may hold the
+    /// row too.
     pub(crate) fn of(request: &Request) -> Cost {
-        const FIXED: usize = 512;
-        let value = match &request.op {
+        const OVERHEAD_BYTES: usize = 512;
+
+        let value_bytes = match &request.op {
             Op::Put { value, .. } => value.len(),
             Op::Update(update) => update.text().len(),
             Op::Patch(patch) => patch.size(),
             Op::Invoke(invocation) => invocation.size(),
             Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::SetTtl { .. } | Op::Features { .. } => 0,
         };
-        Cost { bytes: FIXED + request.key.packed().len() + 2 * value }
+        Cost { bytes: OVERHEAD_BYTES + request.key.packed().len() + 2 * value_bytes }
     }
 }
 
@@ -42,24 +49,25 @@ impl Admission {
         Admission { ops: 0, bytes: 0, max_ops: limits.ops, max_bytes: limits.op_bytes }
     }
 
-    /// Refuses an operation that exceeds the limits. One that is larger than the limit is admitted alone.
+    /// Refuses an operation that would exceed the limits. An idle partition admits any operation, or one that
+    /// is larger than the limit could never run.
     pub(crate) fn check(&self, cost: Cost) -> Result<(), Error> {
         let fits = self.ops < self.max_ops && self.bytes.saturating_add(cost.bytes) <= self.max_bytes;
         if fits || self.ops == 0 {
             return Ok(());
         }
-        Err(Error::overloaded(format!(
-            "the partition has {} operations of {} bytes under way",
-            self.ops, self.bytes
-        ))
-        .hint("retry after a pause"))
+
+        let message = format!("the partition has {} operations of {} bytes under way", self.ops, self.bytes);
+        Err(Error::overloaded(message).hint("retry after a pause"))
     }
 
+    /// Counts an operation that begins to wait. It does not check the limits.
     pub(crate) fn enter(&mut self, cost: Cost) {
         self.ops += 1;
         self.bytes += cost.bytes;
     }
 
+    /// Stops counting an operation that has [entered](Self::enter) with this cost.
     pub(crate) fn leave(&mut self, cost: Cost) {
         self.ops -= 1;
         self.bytes -= cost.bytes;

@@ -1,4 +1,8 @@
-//! A primary's part in the [memory pools](MemoryPool) of the maps with a `max_memory` (protocol rule 109).
+//! Enforces the `max_memory` of a map, without asking other nodes (protocol rule 109).
+//!
+//! Every partition has an equal share of the limit. The primaries of one node put their shares into one
+//! [`MemoryPool`] for the map, and *charge* it for the bytes that they use. This file is one primary's side
+//! of that accounting.
 //!
 //! A row is charged when its entry is appended, so that a slow backup does not let the map overshoot its
 //! limit. Window states are charged at the commit, because their size is known only then.
@@ -22,6 +26,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Charges(BTreeMap<MapId, Charge>);
 
+/// One primary's contribution to the pool of one map.
 #[derive(Debug)]
 struct Charge {
     pool: Arc<MemoryPool>,
@@ -29,9 +34,9 @@ struct Charge {
     tables: Vec<MapId>,
     /// The bytes by which uncommitted entries grow the rows. Removals make it negative.
     uncommitted: i64,
-    /// This primary's part of the pool's share.
+    /// This primary's part of the pool's share, in bytes.
     share: u64,
-    /// This primary's part of the pool's used bytes.
+    /// This primary's part of the pool's used bytes, as last reported to the pool.
     used: u64,
 }
 
@@ -41,6 +46,7 @@ impl Charge {
         self.share = share;
     }
 
+    /// Reports to the pool how many bytes this primary uses now, committed or not.
     fn update_used(&mut self, store: &Writer) {
         let committed: u64 = self.tables.iter().map(|table| store.bytes_of(*table)).sum();
         let used = committed.saturating_add_signed(self.uncommitted);
@@ -66,17 +72,21 @@ impl Charges {
         for (id, pool) in &view.memory_pools {
             let Some(map) = view.maps.get(id) else { continue };
             let Some(max_memory) = map.map.max_memory else { continue };
-            let charge = self.0.entry(*id).or_insert_with(|| {
-                let changes = state.tail.iter().flat_map(|entry| &entry.changes);
-                let uncommitted =
-                    changes.filter_map(growth).filter(|(map, _)| map == id).map(|(_, bytes)| bytes).sum();
-                Charge { pool: pool.clone(), tables: Vec::new(), uncommitted, share: 0, used: 0 }
+            let charge = self.0.entry(*id).or_insert_with(|| Charge {
+                pool: pool.clone(),
+                tables: Vec::new(),
+                uncommitted: uncommitted_growth(state, *id),
+                share: 0,
+                used: 0,
             });
 
             // The first partitions take the remainder, so that the shares add up to the limit.
             let partitions = u64::from(env.partitions);
-            let has_remainder = u64::from(env.partition.0) < max_memory % partitions;
-            charge.set_share(max_memory / partitions + u64::from(has_remainder));
+            let mut share = max_memory / partitions;
+            if u64::from(env.partition.0) < max_memory % partitions {
+                share += 1;
+            }
+            charge.set_share(share);
 
             charge.tables = vec![*id];
             charge.tables.extend(map.plans().map(|(windows, _)| windows.window_states()));
@@ -104,6 +114,7 @@ impl Charges {
         if self.0.is_empty() {
             return;
         }
+
         for change in changes {
             let map = match change {
                 Change::Window { map, .. } | Change::Define { map, .. } => Some(map.owner()),
@@ -115,11 +126,13 @@ impl Charges {
         }
     }
 
+    /// Adds the growth of these changes to the uncommitted bytes (`sign` is 1), or subtracts it (-1).
     #[inline]
     fn add_uncommitted(&mut self, changes: &[Change], sign: i64) {
         if self.0.is_empty() {
             return;
         }
+
         for (map, bytes) in changes.iter().filter_map(growth) {
             if let Some(charge) = self.0.get_mut(&map) {
                 charge.uncommitted += sign * bytes;
@@ -127,8 +140,8 @@ impl Charges {
         }
     }
 
-    /// Refuses a write that adds bytes to a map whose pool is full. A cache takes every write, and its worker
-    /// evicts other rows.
+    /// Refuses to write `value` over the row `before` if that adds bytes to a map whose pool is full. A cache
+    /// takes every write, and its worker evicts other rows.
     #[inline]
     pub(crate) fn check(&self, map: &Map, before: Option<&Record>, value: &[u8]) -> Result<()> {
         let Some(max_memory) = map.max_memory else { return Ok(()) };
@@ -146,7 +159,13 @@ impl Charges {
     }
 }
 
-/// The map of a changed row, and the bytes by which the row grows.
+/// The bytes by which all uncommitted entries grow the rows of a map.
+fn uncommitted_growth(state: &ReplicaState, id: MapId) -> i64 {
+    let changes = state.tail.iter().flat_map(|entry| &entry.changes);
+    changes.filter_map(growth).filter(|(map, _)| *map == id).map(|(_, bytes)| bytes).sum()
+}
+
+/// The map of a changed row, and the bytes by which the row grows. `None` if the change concerns no row.
 fn growth(change: &Change) -> Option<(MapId, i64)> {
     let (map, old, new) = change.row()?;
     let size = |row: Option<&Record>| row.map_or(0, |row| row.size() as i64);

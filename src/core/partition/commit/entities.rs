@@ -1,5 +1,14 @@
-//! The entities with changes that are not committed yet: their window states as they will be, and the order
-//! of their events (protocol rules 29 and 30).
+//! The entities whose window states have uncommitted changes (protocol rules 29 and 30).
+//!
+//! An *entity* is the subject of events, such as a card, and its *window state* is the summary of its events
+//! from which rolling features are read. The store has only the committed state. But a card's second payment
+//! must count the first one, even if that still waits for its scores or its commit. So the primary keeps two
+//! things for each such entity:
+//!
+//! - The window state as it will be when all admitted events are committed. New events read their features
+//!   from it.
+//! - The queue of writes whose events are admitted and not yet in the log. They are appended in this order,
+//!   so a failover cannot lose an event that a committed one has counted.
 
 use std::collections::VecDeque;
 
@@ -15,12 +24,14 @@ use crate::{
 /// An event whose features are fixed, and which later events count.
 #[derive(Debug)]
 pub(crate) struct AdmittedEvent {
+    /// The key of the entity's window state.
     pub(crate) entity: Key,
+    /// The packed event, under that key.
     pub(crate) event: Record,
-    /// Whether its write is in the entity's queue. One that need not wait never is.
+    /// Whether its write is in the entity's queue. A write joins the queue only when it has to wait.
     pub(crate) is_queued: bool,
-    /// Whether it replaces its entity's latest row even if that has a later time, which is probably wrong
-    /// (rule 101).
+    /// Whether it replaces its entity's row in the latest map even if that row has a later time. Such a time
+    /// is far ahead of the entity's other events, and probably wrong (rule 101).
     pub(crate) overtakes_outliers: bool,
 }
 
@@ -32,8 +43,9 @@ pub(crate) struct PendingEntities {
 
 struct PendingEntity {
     map: MapId,
-    /// The change that was admitted last.
+    /// The change that was admitted last, with the window state that it applies to.
     last: Fold,
+    /// The number of admitted changes that are not committed. The entity is forgotten when it reaches zero.
     uncommitted: usize,
     /// The writes whose events are not in the log yet, in the order of admission.
     queue: VecDeque<OpId>,
@@ -44,6 +56,7 @@ impl PendingEntity {
         self.map == map && self.last.change.record().key() == entity
     }
 
+    /// The window state after the last admitted change. The first call may have to compute it.
     fn latest(&mut self) -> Record {
         let entity = self.last.change.record().clone();
         Record::of(entity.key(), self.last.result())
@@ -61,7 +74,7 @@ impl PendingEntities {
         self.entities.find_mut(xxh3_64(entity), |pending| pending.is(map, entity))
     }
 
-    /// The window state of an entity with all that was admitted.
+    /// The window state of an entity after all admitted changes, committed or not.
     pub(crate) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
         match self.find(map, entity) {
             Some(pending) if !Mutant::CountsCommittedEvents.is_on() => Some(pending.latest()),
@@ -76,18 +89,20 @@ impl PendingEntities {
             pending.uncommitted += 1;
             return;
         }
+
         let hash = |pending: &PendingEntity| xxh3_64(pending.last.change.record().key());
         let pending = PendingEntity { map, last, uncommitted: 1, queue: VecDeque::new() };
         self.entities.insert_unique(hash(&pending), pending, hash);
     }
 
-    /// The writes of an entity that wait for their scores or their turn; none if all of its changes are
-    /// committed.
+    /// The queued writes of an entity, which wait for their context, their scores or a predecessor. `None` if
+    /// all of the entity's changes are committed.
     pub(crate) fn queue(&self, map: MapId, entity: &[u8]) -> Option<&VecDeque<OpId>> {
-        Some(&self.entities.find(xxh3_64(entity), |pending| pending.is(map, entity))?.queue)
+        let pending = self.entities.find(xxh3_64(entity), |pending| pending.is(map, entity))?;
+        Some(&pending.queue)
     }
 
-    /// Puts the write of an event into its entity's queue, unless it is there.
+    /// Puts the write of an event into its entity's queue, unless it is there already.
     pub(crate) fn enqueue(&mut self, map: MapId, event: &mut AdmittedEvent, id: OpId) {
         if !event.is_queued
             && let Some(pending) = self.find(map, event.entity.packed())
@@ -100,7 +115,8 @@ impl PendingEntities {
     /// Takes the write of an event out of its entity's queue. Returns the write that is first from now on.
     pub(crate) fn dequeue(&mut self, map: MapId, event: &AdmittedEvent, id: OpId) -> Option<OpId> {
         let queue = &mut self.find(map, event.entity.packed())?.queue;
-        queue.remove(queue.iter().position(|queued| *queued == id)?);
+        let index = queue.iter().position(|queued| *queued == id)?;
+        queue.remove(index);
         queue.front().copied()
     }
 
@@ -114,13 +130,19 @@ impl PendingEntities {
         self.entities.iter().flat_map(|pending| pending.queue.iter().copied())
     }
 
-    /// Notes the commit of a change, and returns its fold if it was the entity's last. One that an earlier
-    /// primary has admitted is not known here.
+    /// Records the commit of a change. If it was the entity's last uncommitted one, this forgets the entity
+    /// and returns the change's [`Fold`], whose result the store can reuse.
+    ///
+    /// Changes that an earlier primary has admitted are not known here, and are ignored.
     pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) -> Option<Fold> {
-        let mut pending =
-            self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity)).ok()?;
-        pending.get_mut().uncommitted -= 1;
-        (pending.get().uncommitted == 0).then(|| pending.remove().0.last)
+        let mut slot = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity)).ok()?;
+        slot.get_mut().uncommitted -= 1;
+        if slot.get().uncommitted != 0 {
+            return None;
+        }
+
+        let (pending, _) = slot.remove();
+        Some(pending.last)
     }
 
     /// Forgets the entities of dropped maps.

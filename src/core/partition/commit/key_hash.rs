@@ -9,6 +9,7 @@ use crate::store::KeyHash;
 pub(crate) struct MapKeyHash(pub(crate) u64);
 
 impl MapKeyHash {
+    /// Mixes the map's id into the hash of a key, so that equal keys of different maps do not collide.
     pub(crate) fn of(map: MapId, hash: KeyHash) -> MapKeyHash {
         MapKeyHash(hash.number() ^ u64::from(map.0).wrapping_mul(0xD6E8_FEB8_6659_FD93))
     }

@@ -1,4 +1,16 @@
-//! The primary's end of the replicated log: append, replicate, commit, apply, reply.
+//! The primary's end of the replicated log: append, commit, apply, reply.
+//!
+//! Every change of a partition is an entry of its log, and passes the [`LogWriter`] twice:
+//!
+//! 1. [`LogWriter::append`] gives the entry the next sequence number (*seq*), hands it to the disk, and adds
+//!    it to the *tail*, the uncommitted end of the log. Replication sends it to the other replicas from
+//!    there.
+//! 2. [`LogWriter::advance`] commits it once the local disk and every replica of the in-sync set have it
+//!    (protocol rule 8). Only then is it applied to the store, and are its replies sent.
+//!
+//! So readers of the store never see a change that a failover could still drop. Later writes must build on
+//! uncommitted changes, though. They read rows through [`LogWriter::latest`], and everything else from the
+//! [`LogHead`], which describes the partition as of the last appended entry.
 
 use std::sync::Arc;
 
@@ -33,16 +45,20 @@ use crate::{
 };
 
 /// Appends entries to the partition's log and commits them once every replica that counts has acknowledged.
+///
+/// It only borrows the parts of a primary, and is put together for each use.
 pub(crate) struct LogWriter<'a> {
     pub(crate) env: &'a ReplicaEnv,
     /// The catalog in effect at the end of the log.
     pub(crate) view: &'a View,
     pub(crate) state: &'a mut ReplicaState,
     pub(crate) phase: &'a Phase,
+    /// The other replicas, with the entries that each has acknowledged.
     pub(crate) peers: &'a mut Peers,
     pub(crate) head: &'a mut LogHead,
     pub(crate) admission: &'a mut Admission,
     pub(crate) score_requests: &'a mut ScoreRequests,
+    /// The queues of background work, which follow the changes in the log.
     pub(crate) maintenance: &'a mut Maintenance,
 }
 
@@ -50,8 +66,10 @@ pub(crate) struct LogWriter<'a> {
 pub(crate) struct LogHead {
     /// The epoch in which this replica became the primary.
     pub(crate) tenure: Epoch,
+    /// The seq of the last appended entry.
     pub(crate) seq: Seq,
-    /// Partition time, which only a reset sets back.
+    /// Partition time: the time of day as the entries carry it. It never goes back, unless an operator resets
+    /// it.
     pub(crate) time: Timestamp,
     /// The catalog version in effect.
     pub(crate) catalog: CatalogVersion,
@@ -59,14 +77,14 @@ pub(crate) struct LogHead {
     pub(crate) pending: PendingCommits,
     /// The definitions of window states in effect.
     pub(crate) definitions: Definitions,
-    /// The window states with all that was admitted.
+    /// The window states with uncommitted changes.
     pub(crate) entities: PendingEntities,
     /// The bytes of the maps with a `max_memory`, uncommitted rows included.
     pub(crate) charges: Charges,
 }
 
 impl LogHead {
-    /// Partition time if an entry were appended at this cluster time.
+    /// Partition time if an entry were appended at the cluster time `wall`.
     pub(crate) fn partition_time(&self, wall: Timestamp) -> Timestamp {
         if Mutant::TimeGoesBack.is_on() {
             return wall;
@@ -80,7 +98,8 @@ impl LogHead {
         self.definitions.get(&map).cloned().ok_or_else(missing)
     }
 
-    /// The number of a map's series that need no backfill.
+    /// The number of a map's series (the parts of a window state, one for each aggregated value) that have
+    /// all events, and so need no backfill.
     pub(crate) fn ready_series(&self, map: MapId) -> usize {
         self.definitions.get(&map).map_or(0, |definition| definition.ready)
     }
@@ -89,13 +108,15 @@ impl LogHead {
 /// An entry that has no position yet.
 #[derive(Debug, Default)]
 pub(crate) struct NewEntry {
+    /// The request that the entry answers. Every replica keeps the answer for retries.
     pub(crate) answered: Option<Answered>,
     pub(crate) changes: Changes,
-    /// Sent when the entry commits.
+    /// The replies to send when the entry commits.
     pub(crate) replies: SmallVec<[PendingReply; 1]>,
-    /// The share of the admission limits that its operation takes until then.
+    /// The share of the admission limits that its operation takes until the commit.
     pub(crate) cost: Option<Cost>,
-    /// The longest wait of the replies for the delivery of its events, in microseconds.
+    /// The longest time for which the replies wait, after the commit, until the entry's events are delivered
+    /// to other partitions, in microseconds.
     pub(crate) delivery_wait_us: u64,
 }
 
@@ -123,8 +144,10 @@ impl LogWriter<'_> {
         self.head.partition_time(self.env.now.wall)
     }
 
-    /// Keeps the start of serving from lying in the future after partition time was set back. Otherwise rows
-    /// would count as overdue that are not due yet, and could not be read until they are.
+    /// Keeps the start of serving from lying in the future after partition time was set back.
+    ///
+    /// A row whose expiry time is before that start is *overdue*, and cannot be read. Without this, rows
+    /// would count as overdue that are not even due yet.
     pub(crate) fn follow_time_back(&mut self) {
         let now = self.partition_time();
         if now < self.state.store.serving_since() {
@@ -132,14 +155,14 @@ impl LogWriter<'_> {
         }
     }
 
-    /// When a row expires that is written now.
+    /// The expiry time of a row that is written now.
     pub(crate) fn expires_at(&self, ttl: Option<Ttl>) -> Option<Timestamp> {
         let ms = i64::try_from(ttl?.ms).unwrap_or(i64::MAX);
         Some(Timestamp(self.partition_time().0.saturating_add(ms)))
     }
 
-    /// The latest version of a row, over which operations are resolved: appended to the log, or else
-    /// committed (rule 7).
+    /// The latest version of a row: the one in the last uncommitted entry that changes it, or else the
+    /// committed one. Operations are resolved against this version (rule 7).
     pub(crate) fn latest(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
         if !self.state.tail.is_empty()
             && !Mutant::ResolvesOverCommitted.is_on()
@@ -148,9 +171,15 @@ impl LogWriter<'_> {
         {
             return appended.cloned();
         }
-        let stored = self.state.store.find(map, hash, key);
-        let is_hidden = |row: &Record| row.expires_at().is_some_and(|at| at <= self.env.now.wall);
-        stored.filter(|row| !(Mutant::HidesByClock.is_on() && is_hidden(row)))
+
+        // The clock plays no part: a row is there until an entry expires it (rule 24).
+        let stored = self.state.store.find(map, hash, key)?;
+        if Mutant::HidesByClock.is_on()
+            && stored.expires_at().is_some_and(|expires_at| expires_at <= self.env.now.wall)
+        {
+            return None;
+        }
+        Some(stored)
     }
 
     /// Like [`latest`](Self::latest), for a packed key whose hash is not at hand.
@@ -181,8 +210,11 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule
-    /// 12). An expiry or a missing score, which add only a few bytes, are always accepted.
+    /// Finds a node that forbids writing `value` over the row `before`: it would have to store the added
+    /// bytes, and has reached its memory limit (rule 12).
+    ///
+    /// Changes that add only a few bytes, such as an expiry time or a missing score, are accepted without
+    /// this check.
     pub(crate) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
         if self.env.full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
@@ -190,22 +222,22 @@ impl LogWriter<'_> {
         self.refusing_node()
     }
 
-    /// A node that a commit needs, and that refuses further bytes.
+    /// Finds a node that a commit needs, and that refuses further bytes because its memory is full.
     pub(crate) fn refusing_node(&self) -> Option<NodeId> {
-        self.needed_among(|node| self.env.full.get(node) == Some(&WhenFull::Refuse))
+        self.find_needed_node(|node| self.env.full.get(node) == Some(&WhenFull::Refuse))
     }
 
-    /// A node that a commit needs, and that is one of those meant.
-    fn needed_among(&self, is_meant: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+    /// Searches the nodes that a commit needs, beginning with the primary's own.
+    fn find_needed_node(&self, predicate: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let others = self.peers.needed_to_commit().map(|peer| peer.replica.node);
-        self.env.configuration.primary_node().into_iter().chain(others).find(is_meant)
+        self.env.configuration.primary_node().into_iter().chain(others).find(predicate)
     }
 
     /// Refuses to write rows while a disk that has to log them is full.
     pub(crate) fn check_disks(&self) -> Result<(), Error> {
         let ReplicaEnv { full_disks, partition, .. } = self.env;
         if !full_disks.is_empty()
-            && let Some(node) = self.needed_among(|node| full_disks.contains(node))
+            && let Some(node) = self.find_needed_node(|node| full_disks.contains(node))
         {
             return Err(Error::overloaded(format!(
                 "the disk of node {node}, which keeps partition {partition}, is full or has failed"
@@ -215,7 +247,8 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// Refuses the rows of a source or an update job while none can be written.
+    /// Refuses the rows of a source or an update job while none can be written: the replica does not serve, a
+    /// disk is full, the cluster is being restored, or the node does not know the time.
     pub(crate) fn check_writable(&self, view: &View) -> Result<(), Error> {
         self.check_serving()?;
         self.check_disks()?;
@@ -223,8 +256,10 @@ impl LogWriter<'_> {
         self.env.now.wall.known().map(drop)
     }
 
-    /// Sends a reply once the last entry is committed and its events are delivered, for which it waits
-    /// `wait_us` at most.
+    /// Sends a reply once the last entry is committed, and its events are delivered to other partitions.
+    ///
+    /// If that entry is committed already, the reply waits for the delivery for at most `wait_us`. Otherwise
+    /// it waits as long as the entry's own replies.
     pub(crate) fn reply_after_delivery(
         &mut self,
         reply: PendingReply,
@@ -233,9 +268,15 @@ impl LogWriter<'_> {
     ) {
         let last = self.head.seq;
         let committed = self.state.committed().seq;
-        match usize::try_from(last.0 - committed.0).ok().and_then(|pending| pending.checked_sub(1)) {
-            Some(index) => drop(self.head.pending.add_retry(index, reply)),
-            None => self.maintenance.outbox.reply_after(last, reply, self.env.now.mono_us + wait_us, effects),
+        let uncommitted = usize::try_from(last.0 - committed.0).ok();
+        match uncommitted.and_then(|count| count.checked_sub(1)) {
+            Some(last_index) => {
+                self.head.pending.add_retry(last_index, reply);
+            }
+            None => {
+                let until_us = self.env.now.mono_us + wait_us;
+                self.maintenance.outbox.reply_after(last, reply, until_us, effects);
+            }
         }
     }
 
@@ -243,46 +284,56 @@ impl LogWriter<'_> {
     /// have it.
     pub(crate) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
         debug_assert_eq!(*self.phase, Phase::Serving, "only a primary that serves appends");
-        let position = self.next_position();
-        self.head.seq = position.seq;
-        self.head.time = self.partition_time();
         let NewEntry { answered, mut changes, replies, cost, delivery_wait_us } = entry;
+
+        let position = self.next_position();
+        let seq = position.seq;
+        self.head.seq = seq;
+        self.head.time = self.partition_time();
+
         self.refresh_latest_rows(&mut changes);
         for change in &changes {
             self.note_appended(change);
         }
         self.head.charges.note_appended(&changes, &self.state.store);
-        let seq = position.seq;
+
         let mut entry = Entry { position, time: self.head.time, view: self.head.catalog, answered, changes };
         let committed = self.state.committed().seq;
         self.state.persistence.append(&entry, committed);
+
+        // An entry that commits at once bypasses the tail. It never counts against the admission limits, so
+        // it has no cost to give back.
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
-            return self.commit(
-                &mut entry,
-                OnCommit { replies, others: Vec::new(), cost: None, delivery_wait_us },
-                effects,
-            );
+            let on_commit = OnCommit { replies, others: Vec::new(), cost: None, delivery_wait_us };
+            self.commit(&mut entry, on_commit, effects);
+            return;
         }
+
         if Mutant::DeliversBeforeCommit.is_on() && self.state.tail.is_empty() {
             self.maintenance.outbox.deliver_uncommitted(&entry, self.env, effects);
         }
+
+        // A retry that arrives before the commit must find its answer in this entry.
         if let Some(answered) = &entry.answered {
             self.state.sessions.append(answered.id, seq);
         }
         if let Some(cost) = cost {
             self.admission.enter(cost);
         }
+
         let store = &self.state.store;
         let on_commit = OnCommit { replies, others: Vec::new(), cost, delivery_wait_us };
         self.head.pending.push(&entry, on_commit, |key| store.hash(key));
         self.state.tail.push(entry);
     }
 
-    /// Ends a session on every replica, if it has left anything here. Most sessions write to few partitions.
+    /// Ends a client's session on every replica, which drops its kept answers. Most sessions write to few
+    /// partitions, so one that has left nothing here gets no entry.
     pub(crate) fn end_session(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
-        match self.state.sessions.knows(session) {
-            true => self.append(NewEntry::of(Change::EndSession(session)), effects),
-            false => self.state.sessions.ignore(session),
+        if self.state.sessions.knows(session) {
+            self.append(NewEntry::of(Change::EndSession(session)), effects);
+        } else {
+            self.state.sessions.ignore(session);
         }
     }
 
@@ -303,9 +354,11 @@ impl LogWriter<'_> {
         }
     }
 
-    /// The last entry that may be committed; none while nothing may.
+    /// The last entry that may be committed, or `None` while none may.
     fn commit_point(&self) -> Option<Seq> {
         match *self.phase {
+            // A replica that has restarted from its disk may lack entries, until it is compared with the
+            // other copies (rule 46).
             Phase::TakingOver { .. } if !self.state.is_verified => None,
             // The previous primary may serve reads until its lease has run out.
             Phase::TakingOver { from_us, .. }
@@ -319,30 +372,40 @@ impl LogWriter<'_> {
         }
     }
 
+    /// Applies a committed entry to the store, and sends the replies and acknowledgements that wait for it.
     fn commit(&mut self, entry: &mut Entry, on_commit: OnCommit, effects: &mut Vec<Effect>) {
+        let seq = entry.position.seq;
+
+        // While a node is at its memory limit, the worker accounts for the bytes of every commit.
         if !self.env.full.is_empty() && *self.phase == Phase::Serving {
             let added = entry.added_bytes();
             let trimmed = entry.trimmed_bytes();
-            effects.push(Effect::Grown { seq: entry.position.seq, added, trimmed });
+            effects.push(Effect::Grown { seq, added, trimmed });
         }
+
+        // The primary may have computed the new window state already, when it admitted the event. `apply`
+        // then reuses that result.
         let mut admitted = None;
         for change in &entry.changes {
             if let Change::Window { map, change } = change {
                 let entity = change.record().key();
                 admitted = self.head.entities.commit(*map, entity);
-                if *map != map.owner() {
-                    self.maintenance.in_flight.pending.commit(
-                        *map,
-                        entity,
-                        entry.position.seq,
-                        &self.head.definitions,
-                    );
+
+                // The window states of a context section get their events from other partitions, which have
+                // announced them in advance. From now on the store counts them (rule 92).
+                let is_section = *map != map.owner();
+                if is_section {
+                    self.maintenance.in_flight.pending.commit(*map, entity, seq, &self.head.definitions);
                 }
             }
         }
+
         self.head.charges.note_committed(&entry.changes);
         self.state.apply(entry, admitted.as_mut());
         self.head.charges.update_used(&entry.changes, &self.state.store);
+
+        // The outbox holds events for other partitions. A put adds one, and a catalog change may drop their
+        // map.
         let mut concerns_outbox = false;
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store, entry.time);
@@ -352,10 +415,13 @@ impl LogWriter<'_> {
                 _ => {}
             }
         }
+
         if let Some(cost) = on_commit.cost {
             self.admission.leave(cost);
         }
-        let seq = entry.position.seq;
+
+        // The entry's own replies wait for the delivery of its events, so that the client's next write counts
+        // them (rule 63).
         if concerns_outbox {
             self.maintenance.outbox.deliver_committed(entry, self.head.catalog, self.env, effects);
             let until_us = self.env.now.mono_us + on_commit.delivery_wait_us;
@@ -363,9 +429,14 @@ impl LogWriter<'_> {
                 self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
             }
         } else {
-            on_commit.replies.into_iter().for_each(|reply| reply.send(effects));
+            for reply in on_commit.replies {
+                reply.send(effects);
+            }
         }
-        on_commit.others.into_iter().for_each(|reply| reply.send(effects));
+        for reply in on_commit.others {
+            reply.send(effects);
+        }
+
         self.maintenance.inbox.acknowledge(seq, effects);
         self.state.publish_and_trim(self.env, effects);
     }
@@ -382,17 +453,18 @@ impl LogWriter<'_> {
                 }
                 self.note_appended(change);
             }
+
             let store = &self.state.store;
             self.head.pending.push(&entry, OnCommit::default(), |key| store.hash(key));
         }
     }
 
-    /// Brings the primary's own state up to a change that was appended.
+    /// Updates the [`LogHead`] and the queues of background work for a change that was appended.
     #[inline]
     pub(crate) fn note_appended(&mut self, change: &Change) {
         match change {
             Change::Window { map, change: WindowChange::Event(event) } => {
-                self.maintenance.journals.note(*map, event.key(), None, event.value())
+                self.maintenance.journals.note(*map, event.key(), None, event.value());
             }
             Change::Define { map, definition } => {
                 self.head.definitions.insert(*map, definition.clone());
@@ -404,6 +476,7 @@ impl LogWriter<'_> {
                 self.maintenance.reasons.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
             }
+            // Every record of a source raises a watermark, which is a row without scores or reasons.
             Change::Put { map: MapId::WATERMARKS, .. } => {}
             _ => {
                 if let Some((map, old, new)) = change.row() {
@@ -414,6 +487,8 @@ impl LogWriter<'_> {
         }
     }
 
+    /// Updates the queue of rows that lack scores, and cancels the score requests that the change makes
+    /// obsolete.
     fn note_missing_scores(&mut self, change: &Change) {
         if let Some(obsolete) = self.maintenance.note_missing_scores(change, self.env.now.mono_us) {
             self.score_requests.cancel(&obsolete);

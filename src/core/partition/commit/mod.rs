@@ -1,9 +1,13 @@
 //! The primary's end of the log: it appends entries, commits them, and sends the replies that wait for them.
 //!
-//! Every change at a primary goes through the `log_writer`. Beside the log, it keeps track of what is not
-//! committed yet: rows and replies (`pending`, by `key_hash`), window states (`entities`), and the shares of
-//! the limits (`admission`, `charges`). `latest` and `positions` build changes that commit together with a
-//! row.
+//! Every change at a primary goes through the `log_writer`. An entry is appended at once, but commits only
+//! when the other replicas have acknowledged it. The other files keep track of the entries in between:
+//!
+//! - `pending` has their rows, indexed by a `key_hash`, and the replies that wait for them.
+//! - `entities` has the window states of rolling features as they will be after the commit.
+//! - `admission` and `charges` count them against the limits of the partition and of each map.
+//!
+//! `latest` and `positions` build further changes that commit in one entry with a row.
 
 pub(super) mod admission;
 pub(super) mod charges;

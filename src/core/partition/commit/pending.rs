@@ -1,5 +1,10 @@
 //! The primary's index of uncommitted entries: the replies that wait for each, and the value that each key
 //! will have.
+//!
+//! The entries themselves are in the [`Tail`], the uncommitted end of the log. Every write asks whether one
+//! of them changes its key. The tail is usually short, and a linear search of it is then cheaper than
+//! maintaining a hash index. So an entry is indexed only if it is appended behind [`MAX_UNINDEXED`] others,
+//! or has more changes than that. [`PendingCommits::find`] combines both ways.
 
 use std::collections::VecDeque;
 
@@ -19,8 +24,8 @@ use crate::{
     store::{KeyHash, Record},
 };
 
-/// So many entries at the front of the tail are searched one by one, if they have no more changes than this.
-/// Most tails are that short.
+/// The number of entries at the front of the tail that are searched linearly, and the most changes that such
+/// an entry may have. Most tails are that short.
 const MAX_UNINDEXED: usize = 4;
 
 /// The actions that are due when one entry commits.
@@ -31,17 +36,18 @@ pub(crate) struct OnCommit {
     /// The replies to other requests, whose answers may rest on the entry. They do not wait for the delivery
     /// of its events.
     pub(crate) others: Vec<PendingReply>,
-    /// Given back to the admission limits.
+    /// The operation's share of the admission limits, which is given back.
     pub(crate) cost: Option<Cost>,
     /// The longest wait of the replies for the delivery of the entry's events, in microseconds.
     pub(crate) delivery_wait_us: u64,
 }
 
-/// One item for each entry of a [`Tail`], which the caller keeps in step.
+/// The primary's own data about the entries of a [`Tail`]. The caller pushes and pops both together.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
+    /// One item for each entry of the tail, in the same order.
     entries: VecDeque<OnCommit>,
-    /// The entries that change a key, ascending. It may lack those that are searched.
+    /// The seqs of the indexed entries that change a key, in ascending order.
     by_key: IntMap<MapKeyHash, SmallVec<[Seq; 2]>>,
 }
 
@@ -54,7 +60,7 @@ impl PendingCommits {
         prefetch_front(&self.entries);
     }
 
-    /// An entry was added to the tail.
+    /// Records an entry that is added to the back of the tail. `hash` is the store's hash function for keys.
     pub(crate) fn push(&mut self, entry: &Entry, on_commit: OnCommit, hash: impl Fn(&[u8]) -> KeyHash) {
         if self.entries.len() >= MAX_UNINDEXED || entry.changes.len() > MAX_UNINDEXED {
             for key in changed_keys(entry, hash) {
@@ -64,7 +70,7 @@ impl PendingCommits {
         push_back(&mut self.entries, on_commit);
     }
 
-    /// An entry was taken from the front of the tail.
+    /// Forgets an entry that was taken from the front of the tail, and returns the actions for its commit.
     pub(crate) fn pop(&mut self, entry: &Entry, hash: impl Fn(&[u8]) -> KeyHash) -> OnCommit {
         if !self.by_key.is_empty() {
             self.unindex(entry, hash);
@@ -83,8 +89,10 @@ impl PendingCommits {
         }
     }
 
-    /// The row that the key will have when all entries are committed. Outer none: no uncommitted entry
-    /// changes it. Inner none: it is removed.
+    /// The row that the key will have when all entries are committed.
+    ///
+    /// Returns `None` if no uncommitted entry changes the key, and `Some(None)` if the last one removes its
+    /// row.
     pub(crate) fn find<'t>(
         &self,
         tail: &'t Tail,
@@ -92,28 +100,40 @@ impl PendingCommits {
         map: MapId,
         key: &[u8],
     ) -> Option<Option<&'t Record>> {
-        let row_in = |entry: &'t Entry| {
-            let mut rows = entry.changes.iter().rev().filter_map(|change| change.row());
-            rows.find_map(|(of, old, new)| {
-                (of == map && new.or(old)?.key() == key).then_some((entry.position.seq, new))
-            })
+        // The last change of the key in one entry: the entry's seq, and the row that it leaves.
+        let last_change_in = |entry: &'t Entry| {
+            for change in entry.changes.iter().rev() {
+                if let Some((changed_map, old, new)) = change.row()
+                    && changed_map == map
+                    && new.or(old).is_some_and(|row| row.key() == key)
+                {
+                    return Some((entry.position.seq, new));
+                }
+            }
+            None
         };
-        let indexed = self
-            .by_key
-            .get(&key_hash)
-            .and_then(|seqs| seqs.iter().rev().find_map(|seq| row_in(tail.at(*seq)?)));
-        let searched = tail.iter().take(MAX_UNINDEXED).filter(|entry| entry.changes.len() <= MAX_UNINDEXED);
-        searched.filter_map(row_in).chain(indexed).max_by_key(|(seq, _)| *seq).map(|(_, row)| row)
+
+        // Hashes may collide, so the newest indexed entry need not change this very key.
+        let indexed = match self.by_key.get(&key_hash) {
+            Some(seqs) => seqs.iter().rev().find_map(|seq| last_change_in(tail.at(*seq)?)),
+            None => None,
+        };
+
+        // Entries only move towards the front, so all that were not indexed are among these.
+        let front = tail.iter().take(MAX_UNINDEXED).filter(|entry| entry.changes.len() <= MAX_UNINDEXED);
+        let (_, row) = front.filter_map(last_change_in).chain(indexed).max_by_key(|(seq, _)| *seq)?;
+        Some(row)
     }
 
-    /// Adds the reply to a retry of the `index`-th entry of the tail. Returns whether there is such an entry.
+    /// Adds a reply, such as that to a retry, to those of the `index`-th entry of the tail. Returns whether
+    /// there is such an entry.
     pub(crate) fn add_retry(&mut self, index: usize, reply: PendingReply) -> bool {
         let Some(on_commit) = self.entries.get_mut(index) else { return false };
         on_commit.replies.push(reply);
         true
     }
 
-    /// Sends a reply as soon as all entries are committed, which may be now.
+    /// Sends a reply as soon as all present entries are committed, which may be now.
     pub(crate) fn reply_after_all(&mut self, reply: PendingReply, effects: &mut Vec<Effect>) {
         match self.entries.back_mut() {
             Some(last) => last.others.push(reply),
@@ -121,12 +141,13 @@ impl PendingCommits {
         }
     }
 
-    /// All replies that wait.
+    /// Takes all replies that still wait, when the primary steps down.
     pub(crate) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
         self.entries.into_iter().flat_map(|on_commit| on_commit.replies.into_iter().chain(on_commit.others))
     }
 }
 
+/// The hashes of the keys whose rows an entry changes.
 fn changed_keys(entry: &Entry, hash: impl Fn(&[u8]) -> KeyHash) -> SmallVec<[MapKeyHash; 1]> {
     let rows = entry.changes.iter().filter_map(|change| change.row());
     rows.filter_map(|(map, old, new)| Some(MapKeyHash::of(map, hash(new.or(old)?.key())))).collect()

@@ -1,4 +1,6 @@
-//! The status of a partition, as its primary reports it.
+//! The status report of a partition: its size, its backlogs, and how far the other replicas lag behind.
+//!
+//! Only the primary can make the report, because only it tracks the other replicas.
 
 use embergrid_types::{NodeId, PartitionId, Position, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -21,7 +23,7 @@ pub struct Account {
     pub backlog: Backlog,
     /// The number of its scores that wait for their reasons.
     pub pending_reasons: u64,
-    /// Whether its replicas hold different rows, and nobody can say which are right.
+    /// Whether its replicas hold different rows, with no majority on the primary's side.
     pub differs: bool,
     /// The other replicas.
     pub others: Vec<Progress>,
@@ -34,20 +36,21 @@ pub struct Progress {
     pub node: NodeId,
     /// Replication lag: the number of entries that it has not acknowledged.
     pub lag: u64,
-    /// The number of rows that were copied to it, while it is being filled.
+    /// The number of rows that were copied to it so far. `None` unless it is a learner that is being filled.
     pub copied: Option<u64>,
 }
 
 impl Core {
-    /// Whether this replica would still take the result of a request. If not, the request need not be
-    /// answered.
+    /// Whether this replica still waits for the scores that it has requested under `ticket`. If not, they
+    /// need not be computed.
     pub fn wants(&self, ticket: Ticket) -> bool {
         matches!(&self.role, Role::Primary(primary) if primary.score_requests.is_valid(ticket))
     }
 
-    /// The status of the partition; none unless this replica is its primary.
+    /// The status of the partition, or `None` unless this replica is its primary.
     pub fn account(&self) -> Option<Account> {
         let Role::Primary(primary) = &self.role else { return None };
+
         let store = &self.state.store;
         let end = self.end().seq;
         let others = primary.peers.all.iter().map(|peer| Progress {
@@ -58,6 +61,7 @@ impl Core {
                 _ => None,
             },
         });
+
         Some(Account {
             partition: self.partition(),
             position: self.position(),

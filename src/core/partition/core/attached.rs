@@ -1,6 +1,13 @@
-//! A replica whose partition is attached to a link (protocol rules 86 to 89).
+//! Replication over a link, as one replica sees it (protocol rules 86 to 89).
 //!
-//! Each call changes the replica as the corresponding frame would. So frames can take over at any moment.
+//! A *frame* carries the entries of a single partition, so writes that spread over many partitions would need
+//! nearly a frame each. Instead, a *link* between two workers carries the entries, acknowledgements and
+//! heartbeats of all partitions that they share. A partition that uses a link is *attached* to it. The link's
+//! heartbeat is called a *stamp*, and the backup's answer, which grants a lease, an *echo*.
+//!
+//! The worker runs the links, and calls the methods here for each attached partition. Each call changes the
+//! replica as the corresponding frame would. So frames can take over at any moment, for example when a link
+//! stalls or the configuration changes.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Configuration;
@@ -13,7 +20,8 @@ use crate::partition::{
     replica::{entry::Entry, packed::PackedEntry, tail::Tail},
 };
 
-/// The start of a partition's entries on a link.
+/// The request to attach a partition to a link. It names the epoch, both replicas, and the entry after which
+/// the link takes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attachment {
     generation: Generation,
@@ -26,38 +34,52 @@ pub(crate) struct Attachment {
 
 /// The primary's side.
 impl Core {
-    /// Attaches the next backup that is ready, on a node for which `find_link` has a link.
+    /// Attaches the next backup that is ready, and for whose node `find_link` returns a link.
+    ///
+    /// Returns that link and the attachment to send on it, or `None` if no further backup can be attached
+    /// now.
     pub(crate) fn attach_next<L>(
         &mut self,
         find_link: impl Fn(NodeId) -> Option<L>,
     ) -> Option<(L, Attachment)> {
-        let this = self.primary().filter(|this| this.is_serving())?;
-        let Configuration { generation, epoch, primary, successor: None, .. } = *this.env.configuration
-        else {
+        let this = self.primary()?;
+        let Configuration { generation, epoch, primary, successor, .. } = *this.env.configuration;
+        // Take-overs and hand-overs use frames.
+        if !this.is_serving() || successor.is_some() {
             return None;
-        };
+        }
+
         let committed = this.state.committed().seq;
         let now_us = this.env.now.mono_us;
-        this.primary.peers.all.iter_mut().filter(|peer| peer.may_attach(committed, now_us)).find_map(|peer| {
-            let link = find_link(peer.replica.node)?;
-            let attachment =
-                Attachment { generation, epoch, primary, backup: peer.replica.join, after: peer.sent };
-            peer.attach().then_some((link, attachment))
-        })
+        for peer in &mut this.primary.peers.all {
+            if !peer.may_attach(committed, now_us) {
+                continue;
+            }
+            let Some(link) = find_link(peer.replica.node) else { continue };
+
+            // This fails while frames are in flight. A later call succeeds once they are acknowledged.
+            if peer.attach() {
+                let backup = peer.replica.join;
+                return Some((link, Attachment { generation, epoch, primary, backup, after: peer.sent }));
+            }
+        }
+        None
     }
 
-    /// Returns the backup on a node to frames, from the next flush on.
+    /// Detaches the backup on `node` from its link. It gets frames from the next flush on.
     pub(crate) fn detach(&mut self, node: NodeId) {
         if let Some(this) = self.primary()
             && let Some(peer) = this.primary.peers.attached(node)
         {
             peer.detach(this.env.now.mono_us, &this.env.timing);
-            // The echo of the last stamp no longer counts.
+            // The echo of the last stamp will no longer renew this partition's lease, so a heartbeat is due
+            // at once.
             this.primary.peers.heartbeat_at_us = 0;
         }
     }
 
-    /// Hands out the new entries for each attached backup, as long as `send` returns true.
+    /// Passes the unsent entries of each attached backup to `send`, in order. If `send` returns false,
+    /// because the link is full, that entry and the later ones stay unsent.
     #[inline]
     pub(crate) fn stream(&mut self, now: Now, mut send: impl FnMut(NodeId, &Entry) -> bool) {
         let Some(this) = self.primary() else { return };
@@ -70,7 +92,7 @@ impl Core {
         }
     }
 
-    /// The backup on a node has the entries up to `seq`.
+    /// Records that the backup on `node` has the entries up to `seq`, and commits as far as that allows.
     pub(crate) fn acknowledge(&mut self, now: Now, node: NodeId, seq: Seq, effects: &mut Vec<Effect>) {
         self.env.now = now;
         self.checked(|core| {
@@ -83,10 +105,12 @@ impl Core {
         });
     }
 
-    /// The link to a node sends a stamp.
+    /// Does the periodic work of a heartbeat, when the link to `node` sends a stamp: it logs the commit
+    /// point, starts the wait for the echo, and compares checksums if that is due.
     pub(crate) fn note_stamp(&mut self, now: Now, node: NodeId, effects: &mut Vec<Effect>) {
         self.env.now = now;
         self.log_commit_point();
+
         if let Some(mut this) = self.primary()
             && let Some(peer) = this.primary.peers.attached(node)
         {
@@ -97,7 +121,7 @@ impl Core {
         }
     }
 
-    /// The backup on a node has echoed the stamp that was sent at `sent_us`.
+    /// Renews the lease, because the backup on `node` has echoed the stamp that was sent at `sent_us`.
     pub(crate) fn renew_lease(&mut self, now: Now, node: NodeId, sent_us: u64) {
         self.env.now = now;
         if let Some(mut this) = self.primary()
@@ -109,30 +133,37 @@ impl Core {
     }
 }
 
-/// The backup's side. Where a call returns false, the partition has to be refused.
+/// The backup's side. If `accepts`, `append_packed` or `grant_lease` returns false, the link has to refuse
+/// the partition, and the primary falls back to frames.
 impl Core {
+    /// Whether the link may take over: the attachment is for this backup in its present epoch, and continues
+    /// exactly where its log is known to equal the primary's.
     pub(crate) fn accepts(&self, attachment: Attachment) -> bool {
         let Configuration { generation, epoch, primary, .. } = *self.env.configuration;
-        attachment == Attachment { generation, epoch, primary, backup: self.env.me, ..attachment }
+        let expected = Attachment { generation, epoch, primary, backup: self.env.me, ..attachment };
+        attachment == expected
             && self.state.is_verified
             && matches!(&self.role, Role::Backup(follower) if follower.matches(attachment.after))
     }
 
-    /// Appends an entry, if it is the next one of this epoch.
+    /// Appends an entry without unpacking it. Returns false unless it is the next entry of this epoch.
     #[inline]
     pub(crate) fn append_packed(&mut self, entry: PackedEntry) -> bool {
         let Role::Backup(follower) = &mut self.role else { return false };
+
         let Position { generation, epoch, seq } = entry.position();
-        let present = &self.env.configuration;
-        let follows = (generation, epoch) == (present.generation, present.epoch)
-            && follower.matches(Seq(seq.0.wrapping_sub(1)));
-        if follows {
-            follower.append_packed(entry, &mut self.state);
+        let configuration = &self.env.configuration;
+        let is_same_epoch = (generation, epoch) == (configuration.generation, configuration.epoch);
+        if !is_same_epoch || !follower.matches(Seq(seq.0.wrapping_sub(1))) {
+            return false;
         }
-        follows
+
+        follower.append_packed(entry, &mut self.state);
+        true
     }
 
-    /// Whether the entry at `seq` may be acknowledged.
+    /// Whether the entry at `seq` may be acknowledged: it has arrived, and the log on disk has it, if there
+    /// is one.
     pub(crate) fn has_logged(&self, seq: Seq) -> bool {
         matches!(&self.role, Role::Backup(follower) if follower.logged(&self.state) >= seq)
     }
@@ -140,15 +171,16 @@ impl Core {
     /// Applies the entries up to `seq`, which are committed.
     pub(crate) fn apply_upto(&mut self, seq: Seq, effects: &mut Vec<Effect>) {
         self.checked(|core| {
-            if let Role::Backup(follower) = &mut core.role
-                && follower.apply_upto(seq, &core.env, &mut core.state, effects).is_none()
-            {
+            let Role::Backup(follower) = &mut core.role else { return };
+            let is_malformed = follower.apply_upto(seq, &core.env, &mut core.state, effects).is_none();
+            if is_malformed {
                 core.stop_following();
             }
         });
     }
 
-    /// Grants the primary a lease, for a stamp that arrives now.
+    /// Grants the primary a lease, for a stamp that arrives now. Returns false unless this replica is a
+    /// backup.
     pub(crate) fn grant_lease(&mut self, now: Now) -> bool {
         self.env.now = now;
         if !Mutant::ForgetsLinkGrant.is_on() {
@@ -158,22 +190,29 @@ impl Core {
         matches!(self.role, Role::Backup(_))
     }
 
-    /// Unpacks the entries that a link has brought: frames and changes of role work on whole entries.
+    /// Unpacks the uncommitted entries that a link has brought, because frames and changes of the role work
+    /// on unpacked entries.
     pub(crate) fn unpack_tail(&mut self) {
         if self.state.tail.packed.is_empty() {
             return;
         }
+
         let end = self.end();
         let entries = self.state.uncommitted();
         self.state.tail = Tail::default();
-        entries.into_iter().for_each(|entry| self.state.tail.push(entry));
+        for entry in entries {
+            self.state.tail.push(entry);
+        }
+
+        // Unpacking stops at a malformed entry, which leaves the log shorter than it was.
         if self.end() != end {
             self.stop_following();
         }
     }
 
-    /// An acknowledged entry is malformed. The replica acknowledges nothing more, and so is removed and
-    /// copied again (rule 3).
+    /// Gives up this copy, because an entry that it has accepted is malformed. The replica acknowledges
+    /// nothing more, so the primary has it removed as unresponsive, and the partition is copied again (rule
+    /// 3).
     #[cold]
     fn stop_following(&mut self) {
         self.state.tail.packed.clear();

@@ -1,5 +1,11 @@
-//! The state of a partition outside of any configuration: read from disk, or left by a replica that was
-//! removed.
+//! A dormant copy: the data of a partition on a node that has no replica of it at present.
+//!
+//! Such a copy arises in two ways. At startup, the storage loads the partition's snapshot and redoes the log
+//! after it, before the node knows any configuration. And a replica that is removed from its partition leaves
+//! its state behind.
+//!
+//! The copy takes no part in replication. It is kept so that a later replica on this node can start from it
+//! and only catch up, or so that the partition can be recovered from it if all other copies are lost.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{CatalogVersion, Epoch, JoinId, Position, Seq};
@@ -19,25 +25,29 @@ use crate::{
     store::Writer,
 };
 
-/// Rows, sessions and log of a partition, as of some position. A [`Core`](crate::partition::Core) may begin
-/// with it.
+/// The rows, sessions and log of a partition, as of some log position. A [`Core`](crate::partition::Core) can
+/// start from it.
 pub struct Dormant {
     pub(crate) state: ReplicaState,
 }
 
 impl Dormant {
-    /// An empty one, whose first entry follows `start`. For the seed see [`Setup`](crate::partition::Setup).
+    /// An empty copy, whose first entry follows `start`. For `seed`, see [`Setup`](crate::partition::Setup).
     pub fn empty(start: Position, limits: &Limits, seed: u64) -> Self {
         Dormant { state: ReplicaState::new(start, Writer::new(JoinId::NOBODY, Epoch(0), seed), limits) }
     }
 
-    /// Takes the parts of a snapshot as a learner does. None if one is missing, or the rows do not have the
-    /// checksum.
+    /// Loads the parts of a snapshot, in the way in which a learner receives its copy. Returns `None` if a
+    /// part is missing, or the rows do not match the checksum in the last part.
     pub fn load(mut parts: impl Iterator<Item = Part>, limits: &Limits, seed: u64) -> Option<Self> {
         let Dormant { mut state } = Dormant::empty(Position::default(), limits, seed);
         let mut receiver = Receiver::begin(Epoch(0), 0, parts.next()?, &mut state, limits)?;
+
         for number in 1.. {
-            receiver.take(number, parts.next()?, &mut state).filter(|verdict| *verdict == Verdict::Taken)?;
+            let verdict = receiver.take(number, parts.next()?, &mut state)?;
+            if verdict != Verdict::Taken {
+                return None;
+            }
             if receiver.is_complete() {
                 break;
             }
@@ -45,26 +55,32 @@ impl Dormant {
         Some(Dormant { state })
     }
 
-    /// Recovers a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may
-    /// have committed others instead. False if the entry does not follow.
+    /// Redoes a [`DiskWrite::Entry`], which was logged with the commit point `committed`. Returns false if
+    /// the entry would replace a committed one, or leave a gap.
     pub fn recover(&mut self, entry: Entry, committed: Seq) -> bool {
         let state = &mut self.state;
         let seq = entry.position.seq;
         if seq <= state.committed().seq || seq.0 - 1 > state.end().seq.0 {
             return false;
         }
+
+        // An entry that was logged later replaces an uncommitted one at the same seq, and all after that.
         state.tail.truncate(seq);
         state.tail.push(entry);
-        state.apply_tail(if Mutant::AppliesRecoveredTail.is_on() { seq } else { committed });
+
+        // Entries after the commit point are not applied: another primary may have committed others instead.
+        let commit_point = if Mutant::AppliesRecoveredTail.is_on() { seq } else { committed };
+        state.apply_tail(commit_point);
         true
     }
 
-    /// Recovers a [`DiskWrite::Committed`].
+    /// Redoes a [`DiskWrite::Committed`]: applies the entries up to that commit point.
     pub fn commit(&mut self, committed: Seq) {
         self.state.apply_tail(committed);
     }
 
-    /// Ends recovery. The log goes on where it ended, unless it is damaged.
+    /// Ends the recovery. Later entries continue the log on disk; if that is damaged, nothing is logged until
+    /// the files are replaced.
     pub fn end_recovery(&mut self, is_damaged: bool) {
         let mode = if is_damaged { Mode::Detached } else { Mode::Logging };
         self.state.persistence = Persistence::new(mode, JoinId::NOBODY, self.end().seq);
@@ -85,17 +101,17 @@ impl Dormant {
         self.state.log.catalog()
     }
 
-    /// The last purge that it has applied.
+    /// The catalog version of the last purge that the copy has applied.
     pub fn purged(&self) -> CatalogVersion {
         self.state.purge.enforced()
     }
 
-    /// Compares it with a log that ends at `end`.
+    /// Tells whether this copy is ahead of a restarted primary whose log ends at `end`.
     pub fn standing(&self, end: Position) -> Standing {
         Standing::of(&self.state, end)
     }
 
-    /// The entries between the two.
+    /// The entries after the last one that is known to be committed.
     pub fn tail(&self) -> impl Iterator<Item = &Entry> {
         self.state.tail.iter()
     }
@@ -110,12 +126,12 @@ impl Dormant {
         self.state.persistence.take_writes(write);
     }
 
-    /// A write is done that the replica had asked for before it was removed.
+    /// Takes the receipt for a disk write that the replica had requested before it was removed.
     pub fn confirm(&mut self, receipt: Receipt) {
         self.state.persistence.confirm(receipt);
     }
 
-    /// Whether it is the state at some position. An unfinished copy is not.
+    /// Whether it is the complete state as of some log position. The unfinished copy of a learner is not.
     pub fn is_consistent(&self) -> bool {
         self.state.persistence.is_consistent()
     }

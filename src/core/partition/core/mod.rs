@@ -1,8 +1,20 @@
-//! The state machine of one replica: inputs and the time in, effects out.
+//! The state machine of one replica of one partition: inputs and the time go in, effects come out.
 //!
-//! [`Core`] hands each input to the replica's present `role`. The other files add its methods for links
-//! (`attached`), for disks (`durable`) and for its status (`account`), and its `prefetch` and `invariants`. A
-//! `dormant` state is one without a role, with which a core may begin.
+//! A worker owns one [`Core`] for each partition that it holds, and carries out the effects. The core keeps
+//! what every replica has, its environment and its copy of the data, and hands each input to its present
+//! role:
+//!
+//! - the *primary* orders and commits writes;
+//! - a *backup* follows the primary's log, and may be promoted;
+//! - a *learner* is still receiving its copy of the partition.
+//!
+//! Replicas talk to each other in *frames*, the messages of a single partition. The inputs that a worker
+//! handles together are one *tick*, and most frames are sent only at its end, by [`Core::flush`].
+//!
+//! The other files of this directory add methods for changes of the role (`role`), for replication over
+//! shared links (`attached`), for nodes with disks (`durable`), for status reports (`account`), and for
+//! `prefetch` and `invariants`. `dormant` has the state of a replica without a role, from which a core can
+//! start.
 
 pub(super) mod account;
 pub(super) mod attached;
@@ -53,7 +65,7 @@ pub struct Setup {
     pub configuration: Arc<Configuration>,
     /// The join id of this replica.
     pub me: JoinId,
-    /// Limits of its memory.
+    /// The limits of its memory.
     pub limits: Limits,
     /// Timeouts and intervals.
     pub timing: Timing,
@@ -62,7 +74,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// All replicas of a generation begin at the same position, whenever they begin.
+    /// An empty state at the start of the generation. All replicas of a generation begin at that position,
+    /// whenever they are created.
     fn empty_state(&self) -> ReplicaState {
         let store = Writer::new(self.me, self.configuration.epoch, self.seed);
         ReplicaState::new(self.configuration.first_position(), store, &self.limits)
@@ -71,10 +84,13 @@ impl Setup {
 
 /// One replica of one partition.
 ///
-/// It starts empty, at catalog version 0 and without a lease. Hand it an [`Input::View`] at first and after
-/// every change of the catalog, and each [`Input::Lease`] of the control leader, which counts while the
-/// replica is the only one in sync. After the inputs of a tick, call [`Core::flush`]. At
-/// [`Core::next_deadline`], hand in [`Input::Tick`].
+/// It starts empty, at catalog version 0 and without a lease. The caller has to:
+///
+/// - hand in an [`Input::View`] at first, and after every change of the catalog;
+/// - hand in each [`Input::Lease`] of the control leader, which counts while the replica is the only one in
+///   sync;
+/// - call [`Core::flush`] after the inputs of a tick;
+/// - hand in [`Input::Tick`] at [`Core::next_deadline`].
 pub struct Core {
     pub(crate) env: ReplicaEnv,
     pub(crate) state: ReplicaState,
@@ -93,6 +109,8 @@ impl Core {
         core
     }
 
+    /// A replica with this state, in the role that the configuration gives it. As a primary, it does not
+    /// serve before `granted_until_us`.
     fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
         let Setup { partition, partitions, configuration, me, limits, timing, .. } = setup;
         let role_kind = RoleKind::of(&configuration, me);
@@ -115,12 +133,14 @@ impl Core {
             fenced: 0,
             now: Now::default(),
         };
+
         let role = match role_kind {
             RoleKind::Primary => Role::Primary(Box::new(PrimaryState::begin(&env, &mut state))),
             RoleKind::Backup => Role::Backup(Follower::new(state.committed().seq)),
             RoleKind::Learner => Role::Learner(Learner::new()),
             RoleKind::Outside => Role::Outside,
         };
+
         Core { env, state, role }
     }
 
@@ -129,7 +149,7 @@ impl Core {
         self.env.lookup_memory = memory;
     }
 
-    /// Handles one input. Appends the effects, in order.
+    /// Handles one input, and appends its effects in the order in which they are to be carried out.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.env.now = now;
         self.checked(|core| core.dispatch(input, effects));
@@ -137,6 +157,8 @@ impl Core {
 
     #[inline]
     fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        // These inputs concern every role. Some end here; the others are recorded, and then passed on so that
+        // a primary can act on them.
         let input = match input {
             Input::Frame(frame) => return self.handle_frame(frame, effects),
             Input::Configuration(configuration) => return self.configure(configuration, effects),
@@ -173,6 +195,7 @@ impl Core {
             }
             input => input,
         };
+
         match self.primary() {
             Some(mut primary) => primary.handle(input, effects),
             None => self.decline(&input, effects),
@@ -184,13 +207,17 @@ impl Core {
         self.env.publishes = is_on;
     }
 
-    /// Has a primary that serves remove rows of a cache, in one entry. Other replicas remove none.
+    /// Evicts rows of a cache in one entry, if this replica is a serving primary. Otherwise it evicts none.
     pub fn evict(&mut self, now: Now, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
         self.env.now = now;
-        self.primary().map(|mut primary| primary.evict(eviction, effects)).unwrap_or_default()
+        match self.primary() {
+            Some(mut primary) => primary.evict(eviction, effects),
+            None => Evicted::default(),
+        }
     }
 
-    /// Ends a tick: appends the frames and proposals that are due. Call it once after many [`Core::handle`].
+    /// Ends a tick: appends the frames and proposals that are due. Call it once after any number of calls of
+    /// [`Core::handle`].
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.env.now = now;
         self.checked(|Core { env, state, role }| match role {
@@ -211,17 +238,20 @@ impl Core {
         }
     }
 
-    /// When to hand in [`Input::Tick`] and to flush at the latest, on the clock of `mono_us`.
+    /// The latest time to hand in [`Input::Tick`] and to flush, on the clock of `mono_us`. It is at once
+    /// while disk writes wait to be taken. Apart from that, only a primary has timers.
     pub fn next_deadline(&self) -> Option<u64> {
+        if self.state.persistence.has_writes() {
+            return Some(0);
+        }
         match &self.role {
-            _ if self.state.persistence.has_writes() => Some(0),
             Role::Primary(primary) => primary.next_deadline(&self.env, &self.state),
             _ => None,
         }
     }
 
-    /// The only timer that a context read can start, and so the only way in which it changes
-    /// [`Core::next_deadline`].
+    /// The deadline of the only timer that a context read from another partition can start. After such a
+    /// read, the worker checks this instead of the whole of [`Core::next_deadline`].
     pub(crate) fn deadline_of_reads(&self) -> Option<u64> {
         match &self.role {
             Role::Primary(primary) => primary.maintenance.in_flight.sweep_us,
@@ -234,7 +264,11 @@ impl Core {
             self.env.fenced += 1;
             return;
         }
+
         self.unpack_tail();
+
+        // Heartbeats and surveys are answered alike, whatever the role. A heartbeat then goes on to the role,
+        // because it also carries the commit point.
         match frame.body {
             Body::Beacon { sent_us, .. } => {
                 self.env.grant();
@@ -243,6 +277,7 @@ impl Core {
             Body::Survey { end } => return self.answer_survey(end, effects),
             _ => {}
         }
+
         let Core { env, state, role } = self;
         match role {
             Role::Primary(primary) => {
@@ -254,19 +289,24 @@ impl Core {
         }
     }
 
-    /// Refuses an input that only a primary can handle. The end of a session is remembered for a later
-    /// primary.
+    /// Handles an input that is meant for a primary, at a replica that is not the primary.
+    ///
+    /// Requests are refused. The end of a session is remembered, so that this replica can log it if it is
+    /// promoted. All other inputs are dropped.
     fn decline(&mut self, input: &Input, effects: &mut Vec<Effect>) {
         let error = || not_primary(self.env.partition, &self.env.configuration);
-        effects.push(match input {
-            Input::Request(request) => Effect::Reply { origin: request.origin, answer: Err(error()) },
-            Input::Job(batch) => Effect::WorkReply(batch.origin, Err(error())),
-            Input::Source(origin, _) => Effect::WorkReply(*origin, Err(error())),
-            Input::EndSession(session) => return self.state.leave_session(*session),
-            _ => return,
-        });
+        match input {
+            Input::Request(request) => {
+                effects.push(Effect::Reply { origin: request.origin, answer: Err(error()) });
+            }
+            Input::Job(batch) => effects.push(Effect::WorkReply(batch.origin, Err(error()))),
+            Input::Source(origin, _) => effects.push(Effect::WorkReply(*origin, Err(error()))),
+            Input::EndSession(session) => self.state.leave_session(*session),
+            _ => {}
+        }
     }
 
+    /// Borrows the replica as a primary. Returns `None` in any other role.
     pub(crate) fn primary(&mut self) -> Option<Primary<'_>> {
         let Core { env, state, role } = self;
         match role {
@@ -300,8 +340,8 @@ impl Core {
         matches!(&self.role, Role::Primary(primary) if primary.phase == Phase::Serving)
     }
 
-    /// A reader of the committed rows. It is valid for this tenure of the primary, while there is a lease:
-    /// ask for another one after every [`Input::Configuration`].
+    /// A reader of the committed rows. It works only under a lease, and only for the primary's present
+    /// tenure, so ask for a new one after every [`Input::Configuration`].
     pub fn reader(&self) -> Reader {
         self.state.store.reader()
     }
@@ -316,7 +356,8 @@ impl Core {
         self.state.end()
     }
 
-    /// The last purge that it has applied.
+    /// The catalog version of the last purge that the replica has applied. A purge deletes what was logged
+    /// before an erasure.
     pub fn purged(&self) -> CatalogVersion {
         self.state.purge.enforced()
     }
@@ -326,7 +367,8 @@ impl Core {
         &self.state.log
     }
 
-    /// The catalog that a primary resolves operations by; at other replicas, the latest that the node has.
+    /// The compiled catalog. At a primary it is the version in effect for its operations; at other replicas,
+    /// the latest one that the node has.
     pub fn view(&self) -> &Arc<View> {
         match &self.role {
             Role::Primary(primary) => &primary.view,
@@ -334,7 +376,7 @@ impl Core {
         }
     }
 
-    /// Operations between admission and reply.
+    /// The number of operations between admission and reply.
     pub fn under_way(&self) -> usize {
         match &self.role {
             Role::Primary(primary) => primary.in_progress(),
@@ -342,8 +384,8 @@ impl Core {
         }
     }
 
-    /// The bytes of all committed rows, and of the answers of idempotency keys: what counts against the
-    /// memory limit.
+    /// The bytes that count against the memory limit: all committed rows, and the answers of idempotency
+    /// keys.
     pub fn row_bytes(&self) -> u64 {
         self.state.store.bytes() + self.key_bytes()
     }
@@ -353,7 +395,7 @@ impl Core {
         self.state.store.bytes_of(map)
     }
 
-    /// About how many bytes idempotency keys and their answers take.
+    /// The approximate size of the idempotency keys and their answers, in bytes.
     pub fn key_bytes(&self) -> u64 {
         self.state.sessions.keyed_bytes() as u64
     }
@@ -363,12 +405,12 @@ impl Core {
         self.state.sessions.keyed_bytes_by_user()
     }
 
-    /// About how many bytes the answers take that are kept for the retries of SDK sessions.
+    /// The approximate size of the answers that are kept for the retries of SDK sessions, in bytes.
     pub fn answer_bytes(&self) -> usize {
         self.state.sessions.bytes()
     }
 
-    /// Stored rows that lack a score they should have. Zero unless this replica is the primary.
+    /// The number of stored rows with a pending score. Zero unless this replica is the primary.
     pub fn unscored(&self) -> usize {
         match &self.role {
             Role::Primary(primary) => primary.unscored(),
@@ -376,8 +418,8 @@ impl Core {
         }
     }
 
-    /// The committed events that wait for their delivery to other partitions. None unless this replica is the
-    /// primary.
+    /// The committed events that wait for their delivery to other partitions. Empty unless this replica is
+    /// the primary.
     pub fn backlog(&self) -> Backlog {
         match &self.role {
             Role::Primary(primary) => primary.backlog(self.env.now.mono_us),
@@ -385,14 +427,14 @@ impl Core {
         }
     }
 
-    /// Whether it is known to lack no committed entry. After a start from disk it is not, until others have
-    /// shown it.
+    /// Whether the replica is known to lack no committed entry. After a start from disk, this is false until
+    /// it has been compared with the other copies.
     pub fn is_verified(&self) -> bool {
         self.state.is_verified
     }
 
-    /// The end of the leases that it has granted, on the clock of `mono_us`. Unless it is handed the role, it
-    /// does not serve before.
+    /// The end of the leases that this replica has granted, on the clock of `mono_us`. If it is promoted, it
+    /// does not serve before then, unless the old primary has handed over its role.
     pub fn granted_until_us(&self) -> u64 {
         self.env.granted_until_us
     }
@@ -402,12 +444,12 @@ impl Core {
         self.state.store.checksum()
     }
 
-    /// Whether it is a primary whose backups hold different rows, and nobody can say which are right.
+    /// Whether it is a primary whose replicas hold different rows, with no majority on the primary's side.
     pub fn differs(&self) -> bool {
         matches!(&self.role, Role::Primary(primary) if primary.comparison.is_inconclusive)
     }
 
-    /// Frames that were dropped because they were of another epoch, or of an unknown replica.
+    /// The number of frames that were dropped because they came from another epoch or an unknown replica.
     pub fn fenced(&self) -> u64 {
         self.env.fenced
     }

@@ -1,4 +1,12 @@
-//! The role of a replica under a configuration, and the transitions between roles.
+//! The role of a replica, and the transitions between roles.
+//!
+//! The control group decides which replicas hold a partition and which of them is the primary. It publishes
+//! each decision as a *configuration* with a higher epoch. A replica never chooses its role: it looks up its
+//! own id in each new configuration, and [`Core::configure`] carries over as much of the old role's state as
+//! is still valid.
+//!
+//! The usual way is from learner to backup to primary. A primary that loses its role first becomes a backup,
+//! and goes on from there.
 
 use std::sync::Arc;
 
@@ -19,7 +27,7 @@ pub(crate) enum Role {
     Primary(Box<PrimaryState>),
     /// Follows the primary's log, and may be promoted.
     Backup(Follower),
-    /// Is being filled.
+    /// Is being filled: it receives a copy of the partition.
     Learner(Learner),
     /// Does not hold the partition.
     Outside,
@@ -30,9 +38,10 @@ pub(crate) enum Role {
 pub enum RoleKind {
     /// Orders and commits operations.
     Primary,
-    /// Has all committed entries, and may be promoted: an in-sync or an eligible replica.
+    /// Has all committed entries, and may be promoted. It is in sync, or *eligible*: removed from the in-sync
+    /// set while nothing could commit without it.
     Backup,
-    /// Is being filled.
+    /// Is being filled: it receives a copy of the partition.
     Learner,
     /// Does not hold the partition.
     Outside,
@@ -55,39 +64,47 @@ impl RoleKind {
 }
 
 impl Core {
-    /// Adopts a later configuration. What the replica has learned from the primary's frames stays valid only
-    /// if the same primary went on all the time. The configuration's tenure tells that, even if this replica
-    /// has missed configurations in between.
+    /// Adopts a configuration, unless it is no later than the present one.
     pub(crate) fn configure(&mut self, configuration: Arc<Configuration>, effects: &mut Vec<Effect>) {
         if Mutant::DropsTailAtDetach.is_on() {
             self.state.tail.packed.clear();
         }
         self.unpack_tail();
+
         let before = &self.env.configuration;
         if (configuration.generation, configuration.epoch) <= (before.generation, before.epoch) {
             return;
         }
-        let is_same_primary = configuration.generation == before.generation
+
+        // Progress made with the primary stays valid only if that primary has kept its role all the time.
+        // Equal ids do not show this: the replica may have missed configurations in which the role went from
+        // A to B and back to A. Equal tenures do.
+        let is_same_generation = configuration.generation == before.generation;
+        let is_same_primary = is_same_generation
             && configuration.tenure == before.tenure
             && configuration.primary == before.primary;
-        // The rows of an earlier generation were given up.
-        let is_same_generation = configuration.generation == before.generation;
+
+        // A new generation has given up the rows of the earlier one, so this copy is of no further use.
         let role_kind =
             if is_same_generation { RoleKind::of(&configuration, self.env.me) } else { RoleKind::Outside };
-        if !(is_same_primary && role_kind == RoleKind::Primary) {
+
+        let stays_primary = is_same_primary && role_kind == RoleKind::Primary;
+        if !stays_primary {
             self.step_down(&configuration, effects);
         }
         self.env.configuration = configuration;
         self.assume(role_kind, is_same_primary, effects);
     }
 
-    /// Ends the primary's role, if this replica has it. The lease ends first, so that no reader sees what
-    /// follows.
+    /// Turns a primary into a backup, and forwards or refuses its open requests. Does nothing in other roles.
     fn step_down(&mut self, next: &Configuration, effects: &mut Vec<Effect>) {
         if !matches!(self.role, Role::Primary(_)) {
             return;
         }
+
+        // The lease ends first, so that no reader sees any later change of the store.
         self.state.store.lease(0);
+
         let follower = Role::Backup(Follower::new(self.state.committed().seq));
         if let Role::Primary(primary) = std::mem::replace(&mut self.role, follower) {
             primary.step_down(next, not_primary(self.env.partition, next), effects);
@@ -95,6 +112,7 @@ impl Core {
         }
     }
 
+    /// Takes on the role that the adopted configuration assigns.
     fn assume(&mut self, role_kind: RoleKind, is_same_primary: bool, effects: &mut Vec<Effect>) {
         let committed = self.state.committed().seq;
         let role = match std::mem::replace(&mut self.role, Role::Outside) {
@@ -104,6 +122,7 @@ impl Core {
             }
             role => role,
         };
+
         self.role = match (role_kind, role) {
             (RoleKind::Outside, _) => {
                 self.state.store.lease(0);
@@ -121,12 +140,14 @@ impl Core {
                 Role::Learner(learner)
             }
             (RoleKind::Learner, _) => Role::Learner(Learner::new()),
-            // An incomplete learner must not count as filled, whatever the configuration says: it
-            // acknowledges nothing, and is removed as unresponsive. A replica that was outside never comes
-            // back: its successor has another join id.
+            // An incomplete learner must not count as filled, whatever the configuration says. From outside
+            // it acknowledges nothing, and so is removed as unresponsive. A replica that is outside never
+            // comes back: if its node returns, that is a new replica with another join id.
             (RoleKind::Primary | RoleKind::Backup, Role::Learner(_) | Role::Outside) => Role::Outside,
+            // Not reached: a primary that loses its role has stepped down before this call.
             (RoleKind::Backup, Role::Primary(primary)) => Role::Primary(primary),
         };
+
         if let Some(mut primary) = self.primary() {
             if is_same_primary {
                 primary.reconfigure(effects);
@@ -136,7 +157,7 @@ impl Core {
     }
 }
 
-/// Tells a client to turn to the primary.
+/// The error that redirects a client to the partition's primary.
 pub(crate) fn not_primary(partition: PartitionId, configuration: &Configuration) -> Error {
     let error = Error::new(Class::NotPrimary, format!("partition {partition} is led elsewhere"));
     match configuration.primary_node() {

@@ -1,5 +1,9 @@
-//! The inbox: the deliveries that wait for the end of the tick, and the acknowledgements that wait for a
-//! commit (protocol rule 64).
+//! The inbox of a primary: the deliveries of events from other partitions that it has not acknowledged yet
+//! (protocol rule 64).
+//!
+//! A delivery waits here twice. First it waits for the end of the tick, when one log entry folds the events
+//! of all deliveries into their window states. Then its acknowledgement waits until that entry commits,
+//! because the sender discards the events that are acknowledged.
 
 use std::collections::VecDeque;
 
@@ -14,11 +18,12 @@ use crate::partition::messages::{
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// The deliveries of this tick, sorted by map and source.
+    /// The deliveries of this tick, each with the partition that sent it. They are sorted by map and sender.
     pub(crate) arrived: Vec<(PartitionId, Delivery)>,
-    /// The bytes of their events.
+    /// The work that these deliveries take, measured in bytes of events.
     pub(crate) bytes: usize,
-    /// The acknowledgements that wait for the commit of an entry, oldest first.
+    /// The acknowledgements that wait for a commit, oldest first. Each has the entry that must commit, the
+    /// recipient and the message.
     pub(crate) acknowledgements: VecDeque<(Seq, PartitionId, Exchange)>,
 }
 
@@ -28,7 +33,7 @@ impl Inbox {
         !self.arrived.is_empty()
     }
 
-    /// Sends the acknowledgements that rest on entries up to `committed`.
+    /// Sends the acknowledgements that have waited for entries up to `committed`.
     pub(crate) fn acknowledge(&mut self, committed: Seq, effects: &mut Vec<Effect>) {
         let is_due = |seq: Seq| seq <= committed || Mutant::AcknowledgesBeforeCommit.is_on();
         while let Some((_, to, message)) = self.acknowledgements.pop_front_if(|(seq, ..)| is_due(*seq)) {

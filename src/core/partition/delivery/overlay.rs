@@ -1,19 +1,27 @@
-//! A cache of an entity's window state with its pending events, so that a burst costs one fold for each
-//! event.
+//! A cache of an entity's window state with its announced events folded in.
+//!
+//! A read of a window state also counts the events that earlier reads have announced, and whose deliveries
+//! have not committed yet. Folding them all for each read would make a burst of writes to one entity
+//! quadratic. The [`Overlay`] keeps the result, so that each event costs one fold.
+//!
+//! If an announced event is withdrawn, the overlay has to be rebuilt from the committed state. The
+//! [`FoldBudget`] limits the work for that.
 
 use embergrid_definitions::rolling::{Event, Layout, WindowState};
 
-/// The folds that a partition spends on rebuilding overlays within [`PERIOD_US`]. More could outlast its
-/// lease.
+/// The most folds that a partition spends on rebuilding overlays within [`PERIOD_US`]. More could keep the
+/// primary busy until its lease runs out.
 const FOLDS_PER_PERIOD: usize = 2_048;
+/// The period of the [`FoldBudget`], in microseconds.
 const PERIOD_US: u64 = 100_000;
 
-/// The committed window state with a prefix of the pending events. The default has none, and stands for the
-/// committed state itself.
+/// The committed window state of an entity, with a prefix of its announced events folded in. The default has
+/// an empty prefix, and stands for the committed state itself.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
+    /// The packed window state. It is unused while the prefix is empty.
     state: Vec<u8>,
-    /// The length of the prefix.
+    /// The number of events in the prefix.
     len: usize,
 }
 
@@ -22,19 +30,22 @@ impl Overlay {
         self.len
     }
 
+    /// The window state that consists of `committed` and the prefix.
     pub(super) fn over<'a>(&'a self, committed: WindowState<'a>) -> WindowState<'a> {
         if self.len == 0 { committed } else { WindowState(&self.state) }
     }
 
-    /// Extends the prefix. Returns false if the budget runs out first. One event is free, as each read of a
-    /// burst brings one.
+    /// Appends `events` to the prefix. Returns false if the budget runs out first. The events that were
+    /// folded until then stay in the prefix.
     pub(super) fn extend<'a>(
         &mut self,
-        (committed, layout): (WindowState<'_>, &Layout),
+        committed: WindowState<'_>,
+        layout: &Layout,
         events: impl Iterator<Item = Event<'a>>,
         budget: &mut FoldBudget,
     ) -> bool {
         for (index, event) in events.enumerate() {
+            // The first event is free: in a burst, each read has to fold the event of the read before it.
             if index > 0 && !budget.take() {
                 return false;
             }
@@ -44,11 +55,13 @@ impl Overlay {
         true
     }
 
-    /// Follows the move of the pending event at `index` into the committed state.
+    /// Keeps the overlay valid when the announced event at `index` becomes part of the committed state.
     pub(super) fn commit(&mut self, index: usize, layout: &Layout, event: Event<'_>) {
         if index < self.len {
+            // The cached state has the event already, which only leaves the prefix.
             self.len -= 1;
         } else if self.len > 0 {
+            // The cached state was built on a committed state that lacked the event.
             self.state = WindowState(&self.state).fold(layout, event);
         }
     }
@@ -57,18 +70,26 @@ impl Overlay {
 /// A fixed-window rate limit for folds.
 #[derive(Debug, Default)]
 pub(super) struct FoldBudget {
+    /// The folds that are left in the present period.
     left: usize,
+    /// The end of that period, on the monotonic clock.
     until_us: u64,
 }
 
 impl FoldBudget {
+    /// Begins a new period if the last one is over.
     pub(super) fn refill(&mut self, now_us: u64) {
         if now_us >= self.until_us {
             *self = FoldBudget { left: FOLDS_PER_PERIOD, until_us: now_us + PERIOD_US };
         }
     }
 
+    /// Spends one fold. Returns false if none is left.
     fn take(&mut self) -> bool {
-        self.left.checked_sub(1).inspect(|left| self.left = *left).is_some()
+        if self.left == 0 {
+            return false;
+        }
+        self.left -= 1;
+        true
     }
 }

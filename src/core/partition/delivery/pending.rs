@@ -1,5 +1,20 @@
-//! Pending events: those that reads have announced, and whose deliveries have not committed here (protocol
-//! rule 92).
+//! Announced events: the events that a window state counts before they are delivered (protocol rule 92).
+//!
+//! A write may count in the window state of an entity in another partition, as a payment does for its
+//! merchant. Its event is delivered there only after the write has been scored and committed, so the payments
+//! of a burst would not count each other. Therefore the write's read of that window state *announces* the
+//! event. The partition of the window state keeps it here, and adds it to the committed state for every later
+//! read.
+//!
+//! An announced event leaves in one of these ways:
+//! - It is delivered, and the log entry that folds it into the committed state commits.
+//! - It is *void*, because the primary of its write has failed before the commit. Then the retry at the next
+//!   primary replaces it, or it times out: each sweep inquires about it at its source, the partition of the
+//!   write, and the source confirms it no longer.
+//! - An erasure drops it.
+//!
+//! Messages may be lost, repeated or reordered, but an event must count once, and never for its own row. So
+//! the repeat of a read gets the first answer. None of this state is replicated, and a failover loses it.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -20,52 +35,61 @@ use crate::partition::{
     replica::window_states::Definitions,
 };
 
-/// The bytes of pending events at which a partition stops answering the reads that would add one.
+/// The bytes of announced events at which a partition stops answering the reads that would add another.
 const MAX_BYTES: usize = 8 << 20;
-/// An event is dropped once so many inquiries in a row have not confirmed it.
+/// An event is dropped once this many inquiries in a row have not confirmed it.
 const MAX_INQUIRIES: u8 = 4;
 
-/// The values of a section; none if the read is missed.
+/// The answer to a read: the values of one section of context, as a packed row. `None` if the read is missed,
+/// so that the write has to go on without them.
 pub(crate) type Values = Option<Bytes>;
 
-/// The pending events of a partition.
+/// The announced events of a partition, by window state.
 #[derive(Debug, Default)]
 pub(crate) struct PendingEvents {
     entities: HashTable<Entity>,
+    /// The sum of the [sizes](PendingEvent::size) of all events.
     bytes: usize,
     budget: FoldBudget,
 }
 
-/// A window state that has pending events.
+/// A window state that has announced events.
 #[derive(Debug)]
 struct Entity {
+    /// The section of context that keeps the window state.
     section: MapId,
     key: Key,
+    /// The hash of `key`.
     hash: u64,
-    /// In the order of their arrival.
+    /// The events in the order of their arrival.
     events: SmallVec<[PendingEvent; 1]>,
+    /// Caches the committed state with a prefix of `events`.
     overlay: Overlay,
 }
 
+/// An event that reads count, although the committed window state does not have it yet.
 #[derive(Debug)]
 struct PendingEvent {
+    /// The partition of the write.
     source: PartitionId,
     announcement: Announcement,
     /// The source's number for the write.
     operation: u64,
-    /// The answer to its read, for repeats.
+    /// The answer to the read that announced the event. Repeats of that read get the same.
     values: Values,
-    /// The uncommitted entry that folds it.
+    /// The uncommitted log entry that folds the event, once it has been delivered.
     folded_by: Option<Seq>,
-    /// The sweeps since it was announced or confirmed.
+    /// The number of sweeps since the event was announced or last confirmed.
     sweeps: u8,
 }
 
-/// The relation of a read to the pending events of its row.
+/// The relation of a read to the events that were announced for its row before.
 enum Attempt {
+    /// The read announces a new event, or none at all.
     First,
+    /// The same read has been answered before, with these values.
     Repeat(Values),
-    /// A later primary has announced the row.
+    /// A later primary of the source has announced the row, so the read comes from a former one.
     Superseded,
 }
 
@@ -74,36 +98,46 @@ impl PendingEvents {
         self.entities.is_empty()
     }
 
-    /// Answers a read from the committed window state and the pending events, and adds its own event to them.
-    /// `values_of` evaluates a window state. None if the read gets no answer now: it is then as if it had
-    /// been lost.
+    /// Answers a read from the `committed` window state and the announced events, and then adds the read's
+    /// own event to these. `values_of` computes the answer from a window state.
+    ///
+    /// Returns `None` if the read gets no answer now. To its sender, that is as if it had been lost.
     pub(crate) fn read(
         &mut self,
-        (source, read): (PartitionId, &mut Read),
-        (windows, committed): (&Windows, WindowState<'_>),
+        source: PartitionId,
+        read: &mut Read,
+        windows: &Windows,
+        committed: WindowState<'_>,
         now_us: u64,
         values_of: impl FnOnce(&Read, WindowState<'_>) -> Values,
     ) -> Option<Values> {
         let hash = xxh3_64(read.key.packed());
         let mut entity = self.entities.find_mut(hash, |entity| entity.is(windows.id, read.key.packed()));
-        match entity
-            .as_mut()
-            .map_or(Attempt::First, |entity| entity.match_attempt(source, read, &mut self.bytes))
-        {
-            Attempt::Repeat(values) => return Some(values),
-            Attempt::First if self.bytes < MAX_BYTES || read.announcement.is_none() => {}
-            Attempt::First | Attempt::Superseded => return None,
-        }
-        let values = match &mut entity {
-            _ if read.id.only_announces => None,
-            Some(entity) if !Mutant::IgnoresPendingEvents.is_on() => {
-                self.budget.refill(now_us);
-                entity.read(&windows.plan, committed, read.at, &mut self.budget, |state| {
-                    values_of(read, state)
-                })?
-            }
-            _ => values_of(read, committed),
+
+        let attempt = match &mut entity {
+            Some(entity) => entity.match_attempt(source, read, &mut self.bytes),
+            None => Attempt::First,
         };
+        match attempt {
+            Attempt::Repeat(values) => return Some(values),
+            Attempt::Superseded => return None,
+            Attempt::First if self.bytes >= MAX_BYTES && read.announcement.is_some() => return None,
+            Attempt::First => {}
+        }
+
+        // The answer is computed before the read's own event is added, because no event counts for itself.
+        let values = if read.id.only_announces {
+            None
+        } else if let Some(entity) = &mut entity
+            && !Mutant::IgnoresPendingEvents.is_on()
+        {
+            self.budget.refill(now_us);
+            let budget = &mut self.budget;
+            entity.read(&windows.plan, committed, read.at, budget, |state| values_of(read, state))?
+        } else {
+            values_of(read, committed)
+        };
+
         let Some(announcement) = read.announcement.take() else { return Some(values) };
         let event = PendingEvent {
             source,
@@ -114,6 +148,7 @@ impl PendingEvents {
             sweeps: 0,
         };
         self.bytes += event.size(&read.key);
+
         if let Some(entity) = entity {
             entity.events.push(event);
         } else {
@@ -129,8 +164,8 @@ impl PendingEvents {
         Some(values)
     }
 
-    /// Notes that the entry `seq` folds an event. One that was not announced joins the pending events of its
-    /// entity, if there are any, so that their overlay stays valid.
+    /// Notes that an event has been delivered, and that the log entry `seq` folds it. The event stays here
+    /// until that entry [commits](Self::commit).
     pub(super) fn note_delivery(
         &mut self,
         map: MapId,
@@ -138,25 +173,28 @@ impl PendingEvents {
         delivered: &OutboxEvent,
         seq: Seq,
     ) {
-        let Some((section, key, event)) = delivered.parts() else { return };
-        let Some(entity) =
-            self.entities.find_mut(xxh3_64(key), |entity| entity.is(map.section(section), key))
-        else {
-            return;
-        };
+        let Some((section, key, packed)) = delivered.parts() else { return };
+        let found = self.entities.find_mut(xxh3_64(key), |entity| entity.is(map.section(section), key));
+        let Some(entity) = found else { return };
+
         let row = delivered.row();
         let number = delivered.number();
         let is_announced =
-            |pending: &PendingEvent| pending.awaits(source, row) && pending.announcement.may_be(number);
-        if let Some(at) = entity.events.iter().position(is_announced) {
-            if entity.events[at].announcement.event == event {
-                entity.events[at].folded_by = Some(seq);
+            |event: &PendingEvent| event.awaits(source, row) && event.announcement.may_be(number);
+        if let Some(index) = entity.events.iter().position(is_announced) {
+            let announced = &mut entity.events[index];
+            if announced.announcement.event == packed {
+                announced.folded_by = Some(seq);
                 return;
             }
-            self.bytes -= entity.discard(at);
+            // Another attempt of the write has committed than the one that was announced, with another event.
+            self.bytes -= entity.discard(index);
         }
+
+        // An event that was not announced joins the others, so that `commit` folds it into the overlay.
+        // Otherwise the overlay would have to be rebuilt.
         let announcement =
-            Announcement { row, tenure: number.epoch, earliest: number, event: event.to_vec() };
+            Announcement { row, tenure: number.epoch, earliest: number, event: packed.to_vec() };
         let event = PendingEvent {
             source,
             announcement,
@@ -169,34 +207,40 @@ impl PendingEvents {
         entity.events.push(event);
     }
 
-    /// Notes that the entry `seq` commits a change of a window state.
+    /// Notes that the log entry `seq` commits a change of a window state. The events that it folds are
+    /// removed, since the committed state has them from now on.
     pub(crate) fn commit(&mut self, section: MapId, key: &[u8], seq: Seq, definitions: &Definitions) {
         let Ok(mut found) = self.entities.find_entry(xxh3_64(key), |entity| entity.is(section, key)) else {
             return;
         };
         let Entity { key, events, overlay, .. } = found.get_mut();
         let is_folded = |event: &PendingEvent| event.folded_by == Some(seq);
-        self.bytes -=
-            events.iter().filter(|event| is_folded(event)).map(|event| event.size(key)).sum::<usize>();
+
+        for event in events.iter().filter(|event| is_folded(event)) {
+            self.bytes -= event.size(key);
+        }
         if events.iter().all(is_folded) {
             found.remove();
             return;
         }
-        match definitions.get(&section).filter(|_| events.iter().any(is_folded)) {
-            Some(definition) => {
-                let folded = events.iter().enumerate().filter(|(_, event)| is_folded(event));
-                for (removed, (at, event)) in folded.enumerate() {
-                    overlay.commit(at - removed, &definition.layout, event.packed());
-                }
+
+        if let Some(definition) = definitions.get(&section)
+            && events.iter().any(is_folded)
+        {
+            // To the overlay the events leave one by one, and each shifts the indices of the later ones.
+            let folded = events.iter().enumerate().filter(|(_, event)| is_folded(event));
+            for (removed, (index, event)) in folded.enumerate() {
+                overlay.commit(index - removed, &definition.layout, event.packed());
             }
-            // The overlay lacks this change: the entity was forgotten, for example.
-            None => *overlay = Overlay::default(),
+        } else {
+            // The overlay cannot follow this change. For example, the entry drops the window state on
+            // request.
+            *overlay = Overlay::default();
         }
         events.retain(|event| !is_folded(event));
     }
 
-    /// Drops the events that have timed out. Returns the rows to inquire about, by source and map: those of
-    /// the previous sweep.
+    /// Drops the events that have timed out, and returns the rows to inquire about, by source and map.
     pub(super) fn sweep(&mut self) -> BTreeMap<(PartitionId, MapId), Vec<RowId>> {
         let mut inquiries = BTreeMap::<_, Vec<_>>::new();
         self.entities.retain(|Entity { section, key, events, overlay, .. }| {
@@ -206,39 +250,43 @@ impl PendingEvents {
                     *overlay = Overlay::default();
                     return false;
                 }
+
+                // At its first sweep an event may have only just arrived, so the inquiries begin with the
+                // second.
                 if event.sweeps > 0 {
-                    inquiries
-                        .entry((event.source, section.owner()))
-                        .or_default()
-                        .push(event.announcement.row);
+                    let rows = inquiries.entry((event.source, section.owner())).or_default();
+                    rows.push(event.announcement.row);
                 }
                 event.sweeps += 1;
                 true
             });
             !events.is_empty()
         });
+
         self.entities.shrink_to(2 * self.entities.len(), |entity| entity.hash);
         inquiries
     }
 
-    /// Drops the undelivered events of a section that an erasure selects by their entity and content (rule
-    /// 95).
+    /// Drops the undelivered events of a section that an erasure selects, by their entity or by their content
+    /// (rule 95).
     pub(crate) fn erase(&mut self, section: MapId, is_erased: impl Fn(&Key, Event<'_>) -> bool) {
         self.entities.retain(|entity| {
-            for at in (0..entity.events.len()).rev() {
-                let event = &entity.events[at];
+            // The loop runs backwards, because a removal shifts the later events.
+            for index in (0..entity.events.len()).rev() {
+                let event = &entity.events[index];
                 if entity.section == section
                     && event.folded_by.is_none()
                     && is_erased(&entity.key, event.packed())
                 {
-                    self.bytes -= entity.discard(at);
+                    self.bytes -= entity.discard(index);
                 }
             }
             !entity.events.is_empty()
         });
     }
 
-    /// Restarts the timeouts of the events of these rows.
+    /// Handles the answer to an inquiry: restarts the timeouts of the events whose rows the source has
+    /// confirmed.
     pub(crate) fn confirm(&mut self, source: PartitionId, map: MapId, mut rows: Vec<RowId>) {
         rows.sort_unstable();
         let entities = self.entities.iter_mut().filter(|entity| entity.section.owner() == map);
@@ -255,59 +303,72 @@ impl Entity {
         self.section == section && self.key.packed() == key
     }
 
-    /// Compares a read with the pending events of its row. It discards those of earlier primaries, and takes
-    /// them off `bytes`: the row is new at this primary, so they were lost in the failover.
+    /// Compares a read with the undelivered events that were announced for the same row, newest first.
+    ///
+    /// Discards those that earlier primaries of the source have announced, and subtracts their sizes from
+    /// `bytes`.
     fn match_attempt(&mut self, source: PartitionId, read: &Read, bytes: &mut usize) -> Attempt {
         let Some(new) = &read.announcement else { return Attempt::First };
-        let tenure = |of: &Announcement| (of.earliest.generation, of.tenure);
+        // Identifies the primary that has sent an announcement. A later primary compares as greater.
+        let tenure = |announcement: &Announcement| (announcement.earliest.generation, announcement.tenure);
+
         let mut end = self.events.len();
-        while let Some(at) = self.events[..end].iter().rposition(|event| event.awaits(source, new.row)) {
-            let event = &self.events[at];
+        while let Some(index) = self.events[..end].iter().rposition(|event| event.awaits(source, new.row)) {
+            let event = &self.events[index];
             match tenure(&event.announcement).cmp(&tenure(new)) {
                 Ordering::Less if Mutant::KeepsVoidEvents.is_on() => {}
-                Ordering::Less => *bytes -= self.discard(at),
-                // The row was removed, and is written again.
+                // The row is new to the later primary, so the earlier attempt was lost in the failover.
+                Ordering::Less => *bytes -= self.discard(index),
+                // The row was removed, and is written again. Both events count.
                 Ordering::Equal if event.operation != read.id.operation => {}
-                Ordering::Equal if Mutant::RereadsOnRepeat.is_on() => *bytes -= self.discard(at),
+                Ordering::Equal if Mutant::RereadsOnRepeat.is_on() => *bytes -= self.discard(index),
                 Ordering::Equal => return Attempt::Repeat(event.values.clone()),
                 Ordering::Greater => return Attempt::Superseded,
             }
-            end = at;
+            end = index;
         }
         Attempt::First
     }
 
-    /// Removes an event that will not be delivered. Returns its size.
-    fn discard(&mut self, at: usize) -> usize {
+    /// Removes an event that will not be delivered, and returns its size. The overlay may have the event, so
+    /// it is reset.
+    fn discard(&mut self, index: usize) -> usize {
         self.overlay = Overlay::default();
-        self.events.remove(at).size(&self.key)
+        self.events.remove(index).size(&self.key)
     }
 
-    /// The values for an event at the time `at`; none if the budget does not cover them now.
+    /// Computes the answer for a row with the event time `time`, from the committed state and the announced
+    /// events. Returns `None` if the budget does not cover the necessary folds now.
     pub(crate) fn read(
         &mut self,
         plan: &Plan,
         committed: WindowState<'_>,
-        at: Timestamp,
+        time: Timestamp,
         budget: &mut FoldBudget,
         values_of: impl FnOnce(WindowState<'_>) -> Values,
     ) -> Option<Values> {
-        let is_too_late = |state: WindowState<'_>| plan.untimely(state, at, at) == Some(Untimely::TooLate);
-        let base = (committed, &*plan.layout);
-        let events = self.events.iter().map(PendingEvent::packed);
         let unfolded = self.events[self.overlay.len()..].iter().map(PendingEvent::packed);
-        if !self.overlay.extend(base, unfolded, budget) {
+        if !self.overlay.extend(committed, &plan.layout, unfolded, budget) {
             return None;
         }
+
+        // A row gets no values if its time is too far behind the newest event of the window state.
+        let is_too_late =
+            |state: WindowState<'_>| plan.untimely(state, time, time) == Some(Untimely::TooLate);
         let state = self.overlay.over(committed);
         if !is_too_late(state) || is_too_late(committed) {
             return Some(values_of(state));
         }
-        // A pending event may be void, so it makes no other event too late.
+
+        // Only an announced event with a much later time makes this row too late. That event may be void, so
+        // it must not cost the row its values. The row reads a state without the events after its own time.
+        let earlier_events =
+            self.events.iter().map(PendingEvent::packed).filter(|event| event.time() <= time.0);
         let mut earlier = Overlay::default();
-        earlier
-            .extend(base, events.filter(|event| event.time() <= at.0), budget)
-            .then(|| values_of(earlier.over(committed)))
+        if !earlier.extend(committed, &plan.layout, earlier_events, budget) {
+            return None;
+        }
+        Some(values_of(earlier.over(committed)))
     }
 }
 
@@ -316,12 +377,12 @@ impl PendingEvent {
         Event(&self.announcement.event)
     }
 
-    /// Whether it waits for the delivery of this row.
+    /// Whether the event is of this row, and has not been delivered yet.
     fn awaits(&self, source: PartitionId, row: RowId) -> bool {
         self.announcement.row == row && self.source == source && self.folded_by.is_none()
     }
 
-    /// About how many bytes it takes if it is the only event of this entity.
+    /// The approximate memory of the event in bytes, assuming that it is the only one of its entity.
     fn size(&self, entity: &Key) -> usize {
         size_of::<Entity>()
             + entity.packed().len()

@@ -1,6 +1,13 @@
 //! A reorder buffer for the reads of a batch that share a window state (protocol rule 93).
 //!
-//! It has no timer of its own for a held read: the source repeats that, and finally marks it as overdue.
+//! The rows of a batch are written in different partitions, so their reads of one window state arrive here in
+//! any order. Yet each row should count exactly the rows before it. So the sender of the batch gives every
+//! row a *rank* among those that share the window state, and the partition of the window state holds a read
+//! until all lower ranks have passed. For a row that sends no read, such as a refused one, its primary sends
+//! a *skip* instead.
+//!
+//! A lower rank may never arrive, but the buffer has no timer for a held read. The write repeats its read,
+//! and finally flags it as *overdue*. That releases the read, after the held reads of lower ranks.
 
 use std::collections::BTreeMap;
 
@@ -16,35 +23,41 @@ use crate::partition::{
     replication::env::ReplicaEnv,
 };
 
-/// The bytes above which the least recently used half of the batches is evicted. Their remaining reads become
-/// overdue.
+/// The size in bytes above which the least recently used half of the batches is evicted. Their remaining
+/// reads wait until they are overdue.
 const MAX_BYTES: usize = 4 << 20;
-/// About how many bytes an item takes in one of the maps.
+/// The approximate size of an item in one of the maps, in bytes.
 const ITEM_BYTES: usize = 128;
 
-/// The message for one turn.
+/// The message for one rank.
 #[derive(Debug)]
 pub(crate) enum Arrival {
+    /// A read, with the partition that sent it.
     Read(PartitionId, Box<Read>),
+    /// No read will come for the rank.
     Skip,
 }
 
-/// The turns of recent batches at one partition.
+/// The reorder buffer of one partition. A [`Turn`] names a window state, a batch, and a rank in that batch.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
-    /// By window state and batch.
+    /// The progress of the recent batches, by window state and batch.
     cursors: BTreeMap<(WindowKey, u64), Cursor>,
-    /// The messages that have come before their turn.
+    /// The messages that wait for a lower rank.
     held: BTreeMap<Turn, Arrival>,
-    /// The answers to the reads without an event, whose repeats would count later rows.
+    /// The answers to the reads that announce no event. A repeat of such a read gets the first answer,
+    /// because a new one would count later rows of the batch. Other reads keep their answer with their event.
     answers: BTreeMap<Turn, (ReadId, Values)>,
+    /// The approximate size of the three maps.
     bytes: usize,
 }
 
+/// The progress of one batch at one window state.
 #[derive(Debug, Default)]
 struct Cursor {
     /// The highest rank that need not wait.
     due: u8,
+    /// The time of the last message, on the monotonic clock.
     used_us: u64,
 }
 
@@ -53,13 +66,13 @@ impl Turns {
         self.cursors.is_empty()
     }
 
-    /// Takes the message for a turn. Returns it if it is due, and no earlier one is held.
+    /// Takes the message for a rank. Returns it if it need not wait, and otherwise holds it for
+    /// [`pop_due`](Self::pop_due).
     pub(crate) fn arrive(&mut self, turn: Turn, arrival: Arrival, now_us: u64) -> Option<Arrival> {
         if self.bytes > MAX_BYTES {
-            let mut times = Vec::from_iter(self.cursors.values().map(|cursor| cursor.used_us));
-            times.sort_unstable();
-            self.evict(times.get(times.len() / 2).map_or(u64::MAX, |median_us| median_us + 1));
+            self.evict_older_half();
         }
+
         let cursor = self.cursors.entry((turn.window, turn.batch)).or_insert_with(|| {
             self.bytes += ITEM_BYTES;
             Cursor::default()
@@ -68,25 +81,39 @@ impl Turns {
         if turn.rank <= cursor.due || Mutant::IgnoresTurns.is_on() {
             return Some(arrival);
         }
+
         match &arrival {
+            // An overdue read gives up on the ranks that are missing. It is still held for a moment, so that
+            // `pop_due` returns it after the lower ranks that have arrived.
             Arrival::Read(_, read) if read.is_overdue => cursor.due = turn.rank,
+            // A skip must not replace a held read of its rank.
             Arrival::Skip if self.held.contains_key(&turn) => return None,
             _ => {}
         }
+
         self.bytes += arrival.size();
-        self.bytes -= self.held.insert(turn, arrival).as_ref().map_or(0, Arrival::size);
+        if let Some(replaced) = self.held.insert(turn, arrival) {
+            self.bytes -= replaced.size();
+        }
         None
     }
 
-    /// Takes out the first held message of the batch and the window state of `turn`, if it is due.
+    /// Removes the held message with the lowest rank for the batch and the window state of `turn`, if it need
+    /// not wait any longer.
     pub(crate) fn pop_due(&mut self, turn: Turn) -> Option<(Turn, Arrival)> {
-        let (&first, _) =
-            self.held.range(Turn { rank: 0, ..turn }..=Turn { rank: u8::MAX, ..turn }).next()?;
-        self.cursors.get(&(turn.window, turn.batch)).filter(|cursor| first.rank <= cursor.due)?;
-        self.held.remove_entry(&first).inspect(|(_, arrival)| self.bytes -= arrival.size())
+        let all_ranks = Turn { rank: 0, ..turn }..=Turn { rank: u8::MAX, ..turn };
+        let (&first, _) = self.held.range(all_ranks).next()?;
+        let cursor = self.cursors.get(&(turn.window, turn.batch))?;
+        if first.rank > cursor.due {
+            return None;
+        }
+
+        let arrival = self.held.remove(&first)?;
+        self.bytes -= arrival.size();
+        Some((first, arrival))
     }
 
-    /// Makes the next rank due.
+    /// Notes that a rank has been answered or skipped, so that the next one need not wait.
     pub(crate) fn pass(&mut self, turn: Turn) {
         if let Some(cursor) = self.cursors.get_mut(&(turn.window, turn.batch)) {
             cursor.due = cursor.due.max(turn.rank.saturating_add(1));
@@ -97,16 +124,24 @@ impl Turns {
         self.held.contains_key(&turn)
     }
 
+    /// Keeps the answer to a read for its repeats.
     pub(crate) fn keep_answer(&mut self, turn: Turn, read: ReadId, values: Values) {
         self.bytes += answer_size(&values);
-        self.bytes -= self.answers.insert(turn, (read, values)).map_or(0, |(_, values)| answer_size(&values));
+        if let Some((_, replaced)) = self.answers.insert(turn, (read, values)) {
+            self.bytes -= answer_size(&replaced);
+        }
     }
 
+    /// The [kept](Self::keep_answer) answer, if this read is a repeat.
     pub(crate) fn kept_answer(&self, turn: Turn, read: ReadId) -> Option<Values> {
-        self.answers.get(&turn).filter(|(answered, _)| *answered == read).map(|(_, values)| values.clone())
+        match self.answers.get(&turn) {
+            Some((answered, values)) if *answered == read => Some(values.clone()),
+            _ => None,
+        }
     }
 
-    /// Skips the held reads that announce a delivered event. Their writes have gone on without them.
+    /// Replaces the held reads that announce a delivered event by skips. Their write has committed without
+    /// waiting for the answer, and announcing its event now would count it twice.
     pub(super) fn note_delivery(&mut self, map: MapId, delivered: &OutboxEvent) {
         if self.held.is_empty() {
             return;
@@ -114,22 +149,33 @@ impl Turns {
         let Some((section, entity, _)) = delivered.parts() else { return };
         let window = WindowKey { section, entity: placement_hash(entity) };
         let row = delivered.row();
-        let held = self
-            .held
-            .range_mut(Turn { window, batch: 0, rank: 0 }..)
-            .take_while(|(turn, _)| turn.window == window);
-        for (_, arrival) in held {
+
+        // An event does not name its batch, so the messages of all batches for the window state are searched.
+        for (turn, arrival) in self.held.range_mut(Turn { window, batch: 0, rank: 0 }..) {
+            if turn.window != window {
+                break;
+            }
             if let Arrival::Read(_, read) = arrival
                 && read.map == map
-                && read
-                    .announcement
-                    .as_ref()
-                    .is_some_and(|event| event.row == row && event.may_be(delivered.number()))
+                && let Some(announcement) = &read.announcement
+                && announcement.row == row
+                && announcement.may_be(delivered.number())
             {
                 self.bytes -= arrival.size() - Arrival::Skip.size();
                 *arrival = Arrival::Skip;
             }
         }
+    }
+
+    /// Drops the batches whose last message is no later than the median.
+    fn evict_older_half(&mut self) {
+        let mut times_us: Vec<u64> = self.cursors.values().map(|cursor| cursor.used_us).collect();
+        times_us.sort_unstable();
+        let before_us = match times_us.get(times_us.len() / 2) {
+            Some(median_us) => median_us + 1,
+            None => u64::MAX,
+        };
+        self.evict(before_us);
     }
 
     /// Drops the batches whose last message came before `before_us`.
@@ -138,9 +184,10 @@ impl Turns {
         cursors.retain(|_, cursor| cursor.used_us >= before_us);
         held.retain(|turn, _| cursors.contains_key(&(turn.window, turn.batch)));
         answers.retain(|turn, _| cursors.contains_key(&(turn.window, turn.batch)));
-        let sizes =
-            held.values().map(Arrival::size).chain(answers.values().map(|(_, values)| answer_size(values)));
-        *bytes = cursors.len() * ITEM_BYTES + sizes.sum::<usize>();
+
+        let held_bytes: usize = held.values().map(Arrival::size).sum();
+        let answer_bytes: usize = answers.values().map(|(_, values)| answer_size(values)).sum();
+        *bytes = cursors.len() * ITEM_BYTES + held_bytes + answer_bytes;
     }
 }
 
@@ -157,7 +204,8 @@ fn answer_size(values: &Values) -> usize {
     ITEM_BYTES + values.as_ref().map_or(0, |row| row.len())
 }
 
-/// Gives up those turns of a write that it does not need, so that the later rows of its batch go on.
+/// Removes the ranks that a write does not need from `turns`, and sends a skip for each, so that the later
+/// rows of its batch do not wait for them. The partition of the write calls this.
 #[inline]
 pub(crate) fn skip_turns(
     turns: &mut Vec<Turn>,
@@ -165,10 +213,11 @@ pub(crate) fn skip_turns(
     env: &ReplicaEnv,
     effects: &mut Vec<Effect>,
 ) {
-    if !turns.is_empty() {
-        let skip = |turn: Turn| {
-            Effect::exchange(partition_of_hash(turn.window.entity, env.partitions), Exchange::Skip(turn))
-        };
-        effects.extend(turns.extract_if(.., |turn| !is_needed(turn)).map(skip));
+    if turns.is_empty() {
+        return;
+    }
+    for turn in turns.extract_if(.., |turn| !is_needed(turn)) {
+        let target = partition_of_hash(turn.window.entity, env.partitions);
+        effects.push(Effect::exchange(target, Exchange::Skip(turn)));
     }
 }

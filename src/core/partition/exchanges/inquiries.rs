@@ -1,5 +1,9 @@
-//! Answers to inquiries: the target of an announced event asks whether its write is still in flight (protocol
-//! rule 92).
+//! Answers to inquiries about announced events (protocol rule 92).
+//!
+//! A write announces its event to the partition of the window state that will count it, ahead of the commit
+//! and the delivery. If the delivery takes long, that partition asks here whether it will still come. It
+//! drops an event that several inquiries in a row have not confirmed, because the write was then lost in a
+//! failover.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +20,8 @@ use crate::partition::{
 };
 
 impl WritePath<'_> {
-    /// Confirms the rows whose events are parked, appended or in the outbox. A primary without a lease may
-    /// have been replaced.
+    /// Confirms to the partition `from` those of `rows` whose events are still on their way to it. The other
+    /// rows get no answer.
     pub(crate) fn answer_inquiry(
         &self,
         from: PartitionId,
@@ -25,21 +29,31 @@ impl WritePath<'_> {
         mut rows: Vec<RowId>,
         effects: &mut Vec<Effect>,
     ) {
+        // A primary without a lease may have been replaced, so that its writes will never commit.
         let log = &self.log;
         if !log.state.store.leased(log.env.now.mono_us) {
             return;
         }
+
+        // An event on its way belongs to a write that is parked (waiting for its scores, for example), or to
+        // an uncommitted log entry, or it is in the outbox.
         let parked = self.table.event_keys(map).map(|key| RowId::of(key.packed()));
-        let appended =
-            log.state.tail.iter().flat_map(|entry| &entry.changes).filter_map(|change| match change {
-                Change::Put { map: table, new, .. } if *table == map.outbox() => {
-                    Some(OutboxEvent(new.clone()).row())
-                }
-                _ => None,
-            });
+        let uncommitted_changes = log.state.tail.iter().flat_map(|entry| &entry.changes);
+        let appended = uncommitted_changes.filter_map(|change| match change {
+            Change::Put { map: table, new, .. } if *table == map.outbox() => {
+                Some(OutboxEvent(new.clone()).row())
+            }
+            _ => None,
+        });
         let committed = log.maintenance.outbox.undelivered(map, from).map(OutboxEvent::row);
-        let mut asked = BTreeSet::from_iter(rows.drain(..));
-        rows.extend(parked.chain(appended).chain(committed).filter(|row| asked.remove(row)));
+
+        // The answer reuses the buffer of the inquiry, and names each row once.
+        let mut unconfirmed: BTreeSet<RowId> = rows.drain(..).collect();
+        for row in parked.chain(appended).chain(committed) {
+            if unconfirmed.remove(&row) {
+                rows.push(row);
+            }
+        }
         if !rows.is_empty() {
             effects.push(Effect::exchange(from, Exchange::Confirm(map, rows)));
         }

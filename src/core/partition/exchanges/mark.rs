@@ -1,4 +1,13 @@
-//! The mark that a target keeps for each map and source partition (protocol rules 65 and 92).
+//! The delivery watermark: the record of how far a partition has folded the events that another one delivers
+//! to it (protocol rules 64 and 92).
+//!
+//! The receiver keeps one watermark for each map and sending partition, in a hidden table. An event's
+//! *number* is the position of the sender's log entry that wrote it, and events are delivered in that order.
+//! So the receiver recognizes a repeated event by a number that is not above the watermark.
+//!
+//! The watermark also protects against late *announcements*, by which a write makes its event count ahead of
+//! the delivery. An announcement that arrives after its event was folded must be ignored, or the event would
+//! count twice.
 
 use embergrid_types::{Position, Seq};
 
@@ -7,25 +16,30 @@ use crate::partition::{
     replica::positions::Monotonic,
 };
 
-/// How far the events of a source have been folded.
+/// The delivery watermark for one map and sending partition.
 #[derive(Debug, Default)]
 pub(super) struct Mark {
-    /// The number of the last event.
+    /// The number of the last event that was folded.
     pub(super) number: Position,
-    /// Fencing token: the start of the epoch in which the source has sent that event.
+    /// A fencing token: the start of the epoch in which that event was sent. It may be later than the epoch
+    /// in which the event was written.
     fence: Position,
 }
 
 impl Mark {
-    /// The mark after a delivery; none if that is empty.
+    /// The watermark after a delivery has been folded. `None` if the delivery is empty.
     pub(super) fn after(delivery: &Delivery) -> Option<Self> {
         let (generation, epoch) = delivery.sent_in;
         let fence = Position { generation, epoch, seq: Seq(0) };
         Some(Mark { number: delivery.events.last()?.number(), fence })
     }
 
-    /// Whether an event that is announced for `earliest` or later may have been folded. A later primary may
-    /// have delivered an earlier attempt of the same write, whose number is lower.
+    /// Whether an announced event may have been folded already. `earliest` is the lowest number that the
+    /// announcing primary could give it.
+    ///
+    /// The number alone does not tell. Suppose that one primary appends a write and fails, and a second one
+    /// announces the client's retry. A third primary may then commit and deliver the first attempt, whose
+    /// number is below `earliest`. The fence reveals that such a later primary has delivered events.
     pub(super) fn may_cover(&self, earliest: Position) -> bool {
         self.number >= earliest || self.fence > earliest
     }

@@ -1,9 +1,13 @@
-//! Handles the messages between the primaries of different partitions, on the state in
-//! [`delivery`](super::delivery).
+//! Handles the messages between the primaries of different partitions.
 //!
-//! `reads` answers reads of context, and `inquiries` confirms the events that such reads have announced.
-//! `send` and `receive` are the two ends of a delivery, and the `mark` tells the receiver which events it has
-//! folded.
+//! A write may need *context* from other partitions: the window state of another entity, or a row of another
+//! map. It reads that before it is scored. After its commit, its own events are *delivered* to those window
+//! states. The state for both is kept in [`delivery`](super::delivery).
+//!
+//! - `reads` answers the reads of context.
+//! - `inquiries` confirms that the events which such reads have announced will still be delivered.
+//! - `send` and `receive` are the two ends of a delivery.
+//! - `mark` defines the delivery watermark, which tells the receiver which events it has folded already.
 
 mod inquiries;
 mod mark;
@@ -13,7 +17,7 @@ mod send;
 
 use crate::partition::{commit::log_writer::LogWriter, view::View};
 
-/// Handles the messages of other partitions, and the outbox.
+/// The parts of a primary that handle the messages of other partitions, and send the events of the outbox.
 pub(crate) struct Exchanges<'a> {
     pub(crate) log: LogWriter<'a>,
     pub(crate) view: &'a View,

@@ -1,7 +1,13 @@
-//! The receiving end of deliveries: each event is folded exactly once (protocol rules 64 and 65).
+//! The receiving end of deliveries, where the events from other partitions are folded into window states
+//! exactly once (protocol rules 64 and 65).
 //!
-//! For each map and source partition, a record of a hidden table holds the *mark*: the number of the last
-//! event that was folded. The deliveries of one tick go into one entry, together with their marks.
+//! A sender repeats a delivery until it is acknowledged, so an event may arrive several times. For each map
+//! and sending partition, a record of a hidden table holds the *delivery watermark*: the number of the last
+//! event that was folded. Events that are not above it are skipped.
+//!
+//! The deliveries of one tick are collected in the inbox. One log entry then folds their events and raises
+//! their watermarks, so that both commit or neither does. The deliveries are acknowledged when that entry has
+//! committed. A delivery that cannot be taken now is simply ignored.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::{Event, Events};
@@ -26,128 +32,164 @@ use crate::{
 };
 
 /// The bytes of events after which no more deliveries are taken until the next flush, of which a tick has
-/// two. When a target returns after an outage, all partitions send full deliveries at once, and folding them
-/// in one tick would outlast its lease.
+/// two. When a partition returns after an outage, all others send it full deliveries at once, and folding
+/// them in one tick would outlast its lease.
 const BYTES_PER_FLUSH: usize = 256 << 10;
 
-/// Each label or reversal copies its window state, which may be long. So many bytes of these copies count as
-/// one byte of events.
+/// Folding a label, or the reversal of one, copies the window state, which may be long. This many copied
+/// bytes count as one byte towards [`BYTES_PER_FLUSH`].
 const COPIED_PER_BYTE: usize = 256;
 
-/// The packed events of one entry, each with the id of its section and the key of its entity.
-type FoldedEvents<'a> = SmallVec<[((MapId, &'a [u8]), &'a [u8]); 4]>;
+/// A delivered event that has not been folded before.
+struct NewEvent<'a> {
+    /// The section of context that keeps the window state.
+    section: MapId,
+    /// The packed key of the window state.
+    entity: &'a [u8],
+    packed: &'a [u8],
+}
+
+/// The events that one log entry folds.
+type NewEvents<'a> = SmallVec<[NewEvent<'a>; 4]>;
 
 impl Exchanges<'_> {
-    /// Takes a delivery, unless this partition may not know its series yet, cannot log it, or cannot date it:
-    /// a window state with a stale time would soon be dropped as idle. The memory limit is no reason to
-    /// refuse it: outboxes that fill the nodes could never drain.
+    /// Puts a delivery into the inbox, unless this partition cannot fold it now.
     pub(crate) fn handle_delivery(&mut self, from: PartitionId, delivery: Delivery) {
-        let is_refused = Mutant::RefusesDeliveriesWhenFull.is_on() && self.log.full_node(None, &[]).is_some();
-        let is_informed =
-            delivery.catalog <= self.log.head.catalog && self.log.env.now.wall != Timestamp::UNKNOWN;
-        if !is_informed || self.log.check_disks().is_err() || is_refused {
+        // The memory limit is no reason to refuse a delivery: outboxes that fill the nodes could never drain.
+        if Mutant::RefusesDeliveriesWhenFull.is_on() && self.log.full_node(None, &[]).is_some() {
             return;
         }
+
+        // With an older catalog than the sender, this partition may not know all series of the events.
+        // Without the cluster time, a window state would get a stale time, and soon be dropped as idle.
+        let knows_catalog = delivery.catalog <= self.log.head.catalog;
+        let knows_time = self.log.env.now.wall != Timestamp::UNKNOWN;
+        if !knows_catalog || !knows_time || self.log.check_disks().is_err() {
+            return;
+        }
+
         let inbox = &mut self.log.maintenance.inbox;
         if inbox.bytes >= BYTES_PER_FLUSH {
             return;
         }
         inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();
         for (section, entity, event) in delivery.events.iter().filter_map(OutboxEvent::parts) {
-            if Event(event).interval().is_some() {
-                let state = committed(&self.log.state.store, delivery.map.section(section), entity);
-                inbox.bytes += state.map_or(0, |state| state.size() / COPIED_PER_BYTE);
+            let is_label_change = Event(event).interval().is_some();
+            if is_label_change
+                && let Some(state) = committed(&self.log.state.store, delivery.map.section(section), entity)
+            {
+                inbox.bytes += state.size() / COPIED_PER_BYTE;
             }
         }
-        // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that
-        // are new.
-        let last = |it: &Delivery| it.events.last().map(OutboxEvent::number);
-        match inbox.arrived.binary_search_by_key(&(delivery.map, from), |(from, it)| (it.map, *from)) {
-            Err(at) => inbox.arrived.insert(at, (from, delivery)),
-            Ok(at) if last(&delivery) > last(&inbox.arrived[at].1) => inbox.arrived[at].1 = delivery,
-            Ok(_) => {}
+
+        // The inbox keeps one delivery for each map and sender. Every delivery begins with the oldest
+        // unacknowledged event, so the one that ends last has all events that are new.
+        let last_number = |delivery: &Delivery| delivery.events.last().map(OutboxEvent::number);
+        let key = (delivery.map, from);
+        match inbox.arrived.binary_search_by_key(&key, |(sender, queued)| (queued.map, *sender)) {
+            Err(index) => inbox.arrived.insert(index, (from, delivery)),
+            Ok(index) => {
+                let (_, queued) = &mut inbox.arrived[index];
+                if last_number(&delivery) > last_number(queued) {
+                    *queued = delivery;
+                }
+            }
         }
     }
 
-    /// Appends the entry that folds the deliveries of this tick; a primary that does not serve drops them.
-    /// Events of a dropped map are acknowledged and discarded.
+    /// Appends the log entry that folds the deliveries of this tick. A primary that does not serve drops
+    /// them.
     pub(crate) fn fold_deliveries(&mut self, effects: &mut Vec<Effect>) {
         let mut arrived = std::mem::take(&mut self.log.maintenance.inbox.arrived);
         let bytes = std::mem::take(&mut self.log.maintenance.inbox.bytes);
         if self.log.check_serving().is_err() {
             return;
         }
-        let maps = &self.view.maps;
-        let mut folds = FoldedEvents::new();
+
+        // Find the new events, and raise the watermarks. The events of a dropped map are only acknowledged.
+        let mut new_events = NewEvents::new();
         let mut changes = SmallVec::with_capacity(2 * arrived.len());
-        for (from, delivery) in arrived.iter().filter(|(_, it)| maps.contains_key(&it.map)) {
-            if let Some(mark) = self.take_new(*from, delivery, &mut folds) {
+        for (from, delivery) in &arrived {
+            if self.view.maps.contains_key(&delivery.map)
+                && let Some(mark) = self.take_new(*from, delivery, &mut new_events)
+            {
                 changes.push(mark);
             }
         }
-        folds.sort_by_key(|(entity, _)| *entity);
+
+        // Each window state gets all its events in one change, because it ignores a second change by the same
+        // entry. The sort is stable, so they keep their order.
+        new_events.sort_by_key(|event| (event.section, event.entity));
         let mut packed = Vec::with_capacity(bytes);
-        for events in folds.chunk_by(|(one, _), (other, _)| one == other) {
-            let (id, entity) = events[0].0;
+        for events in new_events.chunk_by(|a, b| a.section == b.section && a.entity == b.entity) {
+            let NewEvent { section, entity, .. } = events[0];
             let count = if Mutant::FoldsOneEventPerEntry.is_on() { 1 } else { events.len() };
             packed.clear();
-            events[..count].iter().for_each(|(_, event)| Events::push(&mut packed, event));
-            if let Some(fold) = self.fold(id, entity, &packed) {
+            for event in &events[..count] {
+                Events::push(&mut packed, event.packed);
+            }
+            if let Some(fold) = self.fold(section, entity, &packed) {
                 changes.push(fold);
             }
         }
-        drop(folds);
+        drop(new_events);
         if !changes.is_empty() {
             self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
         }
-        // A repeat waits too: the entry that has its events may not be committed yet.
+
+        // Every acknowledgement waits until the whole log is committed. That includes a repeat without new
+        // events, since the earlier entry that has its events may not be committed yet.
         let inbox = &mut self.log.maintenance.inbox;
         for (from, Delivery { map, events, .. }) in arrived.drain(..) {
-            let delivered = events.last().map(|last| Exchange::Delivered { map, upto: last.number() });
-            inbox.acknowledgements.extend(delivered.map(|message| (self.log.head.seq, from, message)));
+            if let Some(last) = events.last() {
+                let message = Exchange::Delivered { map, upto: last.number() };
+                inbox.acknowledgements.push_back((self.log.head.seq, from, message));
+            }
         }
+        // The inbox gets its empty buffer back, which spares the next tick an allocation.
         inbox.arrived = arrived;
         inbox.acknowledge(self.log.state.committed().seq, effects);
     }
 
-    /// Adds the events above the mark of their source to `folds`. Returns the change that raises the mark, if
-    /// there are any.
+    /// Adds the events of a delivery that are above the sender's watermark to `new_events`. Returns the
+    /// change that raises the watermark, or `None` if there are no such events.
     fn take_new<'e>(
         &mut self,
         from: PartitionId,
         delivery: &'e Delivery,
-        folds: &mut FoldedEvents<'e>,
+        new_events: &mut NewEvents<'e>,
     ) -> Option<Change> {
         let map = delivery.map;
-        let (raised, mark) =
+        let (raise, before) =
             Positions(&self.log).raise(map.marks(), from.0.into(), &Mark::after(delivery)?)?;
+
         let seq = self.log.next_seq();
-        for delivered in delivery.events.iter().filter(|event| event.number().is_above(&mark.number)) {
-            let Some((section, entity, event)) = delivered.parts() else { continue };
-            folds.push(((map.section(section), entity), event));
+        let maintenance = &mut *self.log.maintenance;
+        for delivered in delivery.events.iter().filter(|event| event.number().is_above(&before.number)) {
+            let Some((section_number, entity, packed)) = delivered.parts() else { continue };
+            let section = map.section(section_number);
+            new_events.push(NewEvent { section, entity, packed });
+
+            // A job that is rebuilding the window state must not miss the event. If the event was announced,
+            // reads must not count it twice.
             if !Mutant::RebuildMissesDeliveries.is_on() {
-                self.log.maintenance.journals.note(
-                    map.section(section),
-                    entity,
-                    Some(delivered.row()),
-                    event,
-                );
+                maintenance.journals.note(section, entity, Some(delivered.row()), packed);
             }
-            self.log.maintenance.in_flight.note_delivery(map, from, delivered, seq);
+            maintenance.in_flight.note_delivery(map, from, delivered, seq);
         }
-        Some(raised)
+        Some(raise)
     }
 
-    /// The change that folds events into the window state of an entity.
-    fn fold(&mut self, id: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
-        let definition = self.log.head.definitions.get(&id)?.clone();
+    /// The change that folds packed events into the window state of an entity. `None` if the section has no
+    /// window states.
+    fn fold(&mut self, section: MapId, entity: &[u8], events: &[u8]) -> Option<Change> {
+        let definition = self.log.head.definitions.get(&section)?.clone();
         let change = WindowChange::Events(Record::of(entity, events));
-        // No write reads this window state before it commits. It is pending only so that the entity does not
-        // count as idle.
-        self.log
-            .head
-            .entities
-            .admit(id, Fold::new(committed(&self.log.state.store, id, entity), change.clone(), definition));
-        Some(Change::Window { map: id, change })
+
+        // No write reads this window state before it commits. The change is registered as uncommitted only so
+        // that the entity does not count as idle meanwhile.
+        let before = committed(&self.log.state.store, section, entity);
+        self.log.head.entities.admit(section, Fold::new(before, change.clone(), definition));
+        Some(Change::Window { map: section, change })
     }
 }

@@ -1,6 +1,8 @@
 //! Amendments: the compare-and-swap by which jobs change stored rows (protocol rule 25).
 //!
-//! A job hands in each row as it was read and as it is to be. So no concurrent write, score or change of
+//! A job hands in each row twice: as it was read, and as it should become. If the row has changed in between,
+//! the kind of job decides whether the amendment can be *rebased* onto the new row. For example, a scoring
+//! job can still add its scores if their inputs are the same. So no concurrent write, score or change of
 //! expiry is overwritten, and the partition keeps no state while a job computes.
 
 use embergrid_base::mutant::Mutant;
@@ -21,46 +23,65 @@ use crate::partition::{
 };
 
 impl WritePath<'_> {
-    /// Stores the amendments whose rows are unchanged, to the byte, and rebases the others. `known` is the
-    /// map as the job has it.
+    /// The changes that store a batch of amendments. `known` is the map as the job knew it when it read the
+    /// rows.
+    ///
+    /// The reply counts the amendments that are left out: the *locked* ones, which the job may send again,
+    /// and the *obsolete* ones, which no longer apply.
     pub(super) fn amend(&self, known: &MapView, kind: &dyn Rebase, batch: &[Amendment]) -> Result<Stored> {
-        let view = if kind.needs_memory() { self.amendable(known) } else { self.unchanged(known) }?;
-        let log = &self.log;
-        let map = known.map.id;
+        let view = if kind.needs_memory() { self.amendable(known)? } else { self.unchanged(known)? };
         let has_same_bindings = view.scores_like(known);
         if kind.needs_same_bindings() && !has_same_bindings {
             return Err(outdated());
         }
+
+        let log = &self.log;
+        let map = known.map.id;
         let mut stored = Stored::default();
-        let mut events = Vec::new();
+        let mut outgoing = Vec::new();
         let mut locked = 0;
         let mut obsolete = 0;
         for amendment in batch {
             let hash = log.state.store.hash(amendment.before.key());
-            let current = log.latest(map, hash, amendment.before.key()).and_then(|latest| {
-                match has_same_bindings && latest == amendment.before {
-                    true => Some(Amendment { before: latest, ..amendment.clone() }),
-                    false => kind.rebase(amendment, &latest, view, log.partition_time()),
+            let Some(latest) = log.latest(map, hash, amendment.before.key()) else {
+                obsolete += 1;
+                continue;
+            };
+
+            // The bindings determine which scores an amendment voids. So with other bindings, even the
+            // amendment of an unchanged row is rebased.
+            let current = if has_same_bindings && latest == amendment.before {
+                Some(Amendment { before: latest, ..amendment.clone() })
+            } else {
+                kind.rebase(amendment, &latest, view, log.partition_time())
+            };
+            let Some(Amendment { before: old, after: new, events, incidents }) = current else {
+                obsolete += 1;
+                continue;
+            };
+
+            // A write that holds the lock of the key was resolved over the row already, and would undo the
+            // amendment.
+            if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
+                if !Mutant::JobSkipsLockedRows.is_on() {
+                    locked += 1;
                 }
-            });
-            match current {
-                None => obsolete += 1,
-                // A write that holds the key was resolved over the row already, and would undo the amendment.
-                Some(_) if !self.table.locks.is_free(MapKeyHash::of(map, hash)) => {
-                    locked += usize::from(!Mutant::JobSkipsLockedRows.is_on())
-                }
-                Some(Amendment { before: old, after: new, events: sent, incidents }) => {
-                    if kind.needs_memory() {
-                        check_targets(log.env, &sent)?;
-                    }
-                    events.extend(sent.into_iter().map(|event| (RowId::of(old.key()), event)));
-                    stored.incidents.extend(incidents);
-                    stored.changes.extend((new != old).then_some(Change::Scored { map, old, new }));
-                }
+                continue;
+            }
+
+            if kind.needs_memory() {
+                check_targets(log.env, &events)?;
+            }
+            outgoing.extend(events.into_iter().map(|event| (RowId::of(old.key()), event)));
+            stored.incidents.extend(incidents);
+            if new != old {
+                stored.changes.push(Change::Scored { map, old, new });
             }
         }
-        let events = events.iter().map(|(row, event)| (*row, event));
-        stored.changes.extend(outbox_puts(log.next_position(), map, events));
+
+        // The events for the window states of other partitions commit with their rows, in the outbox.
+        let outgoing = outgoing.iter().map(|(row, event)| (*row, event));
+        stored.changes.extend(outbox_puts(log.next_position(), map, outgoing));
         Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..stored })
     }
 }

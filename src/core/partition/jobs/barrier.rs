@@ -1,5 +1,10 @@
-//! Barriers: a job waits for a condition at the primary, and for the commit of all entries up to then
+//! Barriers: a job waits for a condition at the primary, and for the commit of all log entries up to then
 //! (protocol rule 90).
+//!
+//! A job reads only committed rows, so it passes a barrier before it reads. The primary keeps no waiting
+//! jobs. While the condition does not hold, it answers `unavailable`, and the job asks again. Otherwise the
+//! answer is the *position* at which the barrier was reached, which a later barrier can refer to. Like every
+//! reply to a job, it is sent when all earlier entries have committed.
 
 use embergrid_types::{Error, Result, RowVersion};
 
@@ -15,34 +20,49 @@ use crate::partition::{
 };
 
 impl WritePath<'_> {
+    /// The reply to a barrier whose condition holds. `known` is the map as the job knows it.
     pub(super) fn barrier(&self, known: &MapView, barrier: Barrier) -> Result<Stored> {
         self.check_barrier(known, barrier)?;
+
+        // This barrier asks for the latest event times among the expired rows, in place of a position.
         if matches!(barrier, Barrier::Horizons) {
             let horizons = self.horizons(known);
             return Ok(Stored { reply: WorkReply::Horizons(horizons), ..Stored::default() });
         }
+
         let mark = Mark { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
         Ok(Stored { reply: WorkReply::Reached(mark), ..Stored::default() })
     }
 
+    /// Fails unless the condition of a barrier holds.
     fn check_barrier(&self, known: &MapView, barrier: Barrier) -> Result<()> {
-        let (waits, reason) = match barrier {
-            Barrier::Definition if !self.amendable(known)?.scores_like(known) => return Err(outdated()),
-            Barrier::Committed | Barrier::Definition | Barrier::Horizons => return Ok(()),
-            Barrier::Unexpired(id) => return self.check_unexpired(known, id),
-            Barrier::Delivered(upto) => (
-                !self.log.maintenance.outbox.has_delivered(known.map.id, upto.version),
-                "events have not reached the partitions of their entities",
-            ),
-            Barrier::Finished(upto) => (
-                self.table.has_parked(self.unchanged(known)?.map.id, OpId(upto.operation)),
-                "earlier writes are still under way",
-            ),
-            Barrier::Idle(job) => (
-                !self.view.updates.contains_key(&job) || self.table.updates.has_batch(job),
-                "the job is not running, or has another batch under way",
-            ),
-        };
-        if waits { Err(Error::unavailable(reason)) } else { Ok(()) }
+        match barrier {
+            Barrier::Committed | Barrier::Horizons => {}
+            Barrier::Definition => {
+                if !self.amendable(known)?.scores_like(known) {
+                    return Err(outdated());
+                }
+            }
+            Barrier::Unexpired(id) => self.check_unexpired(known, id)?,
+            Barrier::Delivered(upto) => {
+                if !self.log.maintenance.outbox.has_delivered(known.map.id, upto.version) {
+                    return Err(Error::unavailable(
+                        "events have not reached the partitions of their entities",
+                    ));
+                }
+            }
+            Barrier::Finished(upto) => {
+                let view = self.unchanged(known)?;
+                if self.table.has_parked(view.map.id, OpId(upto.operation)) {
+                    return Err(Error::unavailable("earlier writes are still under way"));
+                }
+            }
+            Barrier::Idle(job) => {
+                if !self.view.updates.contains_key(&job) || self.table.updates.has_batch(job) {
+                    return Err(Error::unavailable("the job is not running, or has another batch under way"));
+                }
+            }
+        }
+        Ok(())
     }
 }

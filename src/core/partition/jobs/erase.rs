@@ -1,5 +1,12 @@
-//! The primary's side of an erasure (protocol rule 95). The job names candidates, and the primary judges
-//! their latest state.
+//! The primary's side of an erasure, the job that removes all data of some entities, such as one customer
+//! (protocol rule 95).
+//!
+//! An entity has left its rows, its row in the latest map (which shows its newest event), and its window
+//! states. Features like `last` may also have copied its values into the window states of other entities,
+//! where each value has a *tag* for the entities that it came from.
+//!
+//! The job finds candidates in the committed state, and names them by their keys. They may have changed
+//! since, so the primary checks each one again.
 
 use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Key, MapId, Result};
@@ -21,14 +28,18 @@ use crate::{
 };
 
 impl WritePath<'_> {
+    /// The changes for one step of an erasure. They are taken even at the memory limit.
     pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {
         self.unchanged(known)?;
         match step {
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
-            EraseStep::LatestRows(entities) => Ok(Stored::new(
-                entities.iter().filter_map(|entity| self.log.remove_latest(known, entity)).collect(),
-            )),
+            EraseStep::LatestRows(entities) => {
+                let removals = entities.iter().filter_map(|entity| self.log.remove_latest(known, entity));
+                Ok(Stored::new(removals.collect()))
+            }
             EraseStep::PendingEvents => {
+                // Reads count an event that a write has announced but not delivered. If that write was lost,
+                // the event would show its values to other rows until it times out.
                 for (id, plan) in known.plans() {
                     self.log.maintenance.in_flight.pending.erase(id, |key, event| {
                         eraser.owns_window_state(id, key.payload())
@@ -41,38 +52,53 @@ impl WritePath<'_> {
         }
     }
 
+    /// Removes those of the rows that belong to an erased entity, and the rows of the latest map that show
+    /// them. The reply counts the rows that are locked, which the job sends again.
     fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
         let map = view.map.id;
         let mut changes = SmallVec::new();
         let mut locked = 0;
-        let mut latest_rows = Vec::new();
+        let mut latest_removals = Vec::new();
         for key in keys {
             let hash = self.log.state.store.hash(key.packed());
             let Some(old) = self.log.latest(map, hash, key.packed()) else { continue };
-            // A write that holds the key was resolved over the row already, and would store it again.
+
+            // A write that holds the lock of the key was resolved over the row already, and would store it
+            // again.
             if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
                 locked += 1;
             } else if view.is_erased(eraser, &old)? {
-                latest_rows.extend(self.log.remove_latest_showing(view, &old));
+                if let Some(removal) = self.log.remove_latest_showing(view, &old) {
+                    latest_removals.push(removal);
+                }
                 changes.push(Change::Remove { map, old });
             }
         }
+
+        // The other rows are gone, or no longer belong to an erased entity.
         let obsolete = keys.len() - locked - changes.len();
-        changes.extend(latest_rows);
+        changes.extend(latest_removals);
         Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..Stored::new(changes) })
     }
 
+    /// Drops those of the window states that belong to an erased entity, and blanks the erased values in the
+    /// others. `id` is the map or the section of context that keeps them.
     fn erase_window_states(&mut self, id: MapId, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
         let definition = self.log.head.definition(id)?;
         let mut changes = SmallVec::new();
         for key in keys {
             if eraser.owns_window_state(id, key.payload()) {
-                changes.extend(admit_drop(self, id, &definition, key.packed()));
+                if let Some(change) = admit_drop(self, id, &definition, key.packed()) {
+                    changes.push(change);
+                }
                 continue;
             }
+
+            // The tags are searched in the committed state. An uncommitted event may have pushed an erased
+            // value out of the latest state, and still be lost in a failover, which would bring the value
+            // back.
             let entities = &mut self.log.head.entities;
             let latest = entities.latest(&self.log.state.store, id, key.packed());
-            // An admitted event may push a value out of the latest state, and then be lost in a failover.
             let stored = committed(&self.log.state.store, id, key.packed());
             if let Some(tags) = eraser.tags_in(&definition.layout, window_state_in(stored.as_ref())) {
                 let change = WindowChange::Erase(Record::of(key.packed(), &tags));

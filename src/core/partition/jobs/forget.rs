@@ -1,4 +1,7 @@
-//! Drops the window states of entities on request (protocol rule 33).
+//! Drops the window states of entities on request, as for `embergrid map forget` (protocol rule 33).
+//!
+//! A window state summarizes the recent events of one entity, such as a card. Once it is dropped, the
+//! entity's next event counts as its first. The stored rows of the entity stay.
 
 use std::sync::Arc;
 
@@ -19,9 +22,10 @@ use crate::{
     store::Record,
 };
 
-/// The changes that drop the window states of these entities under all `ids`, unless an entity has an event
-/// after `idle_since`. Without that time, an entity loses its latest row too: idle entities are those that
-/// the latest map is there to report.
+/// The changes that drop the window states of these entities. `ids` are the map or the sections of context
+/// that keep such states.
+///
+/// With `idle_since`, an entity that has an event after that time keeps all its window states.
 pub(crate) fn forget(
     path: &mut WritePath<'_>,
     ids: &[MapId],
@@ -29,19 +33,31 @@ pub(crate) fn forget(
     idle_since: Option<Timestamp>,
 ) -> Result<Stored> {
     path.log.check_disks()?;
-    ids.iter().try_for_each(|id| path.view.check_not_restoring(id.owner()))?;
+    for id in ids {
+        path.view.check_not_restoring(id.owner())?;
+    }
     let definitions: Vec<_> = ids.iter().map(|id| path.log.head.definition(*id)).collect::<Result<_>>()?;
+
     let mut changes = SmallVec::new();
     for entity in entities.iter().map(Key::packed) {
-        let log = &mut path.log;
-        if idle_since.is_some_and(|since| ids.iter().any(|id| is_active(log, *id, entity, since))) {
+        if let Some(since) = idle_since
+            && ids.iter().any(|id| is_active(&mut path.log, *id, entity, since))
+        {
             continue;
         }
         for (id, definition) in ids.iter().zip(&definitions) {
-            changes.extend(admit_drop(path, *id, definition, entity));
+            if let Some(change) = admit_drop(path, *id, definition, entity) {
+                changes.push(change);
+            }
         }
     }
-    if let Some(parent) = ids.iter().find_map(|id| path.view.maps.get(id)).filter(|_| idle_since.is_none()) {
+
+    // An entity also loses its row in the latest map, which shows its newest event. But an entity that is
+    // forgotten for being idle keeps that row, because reporting idle entities is the purpose of a latest
+    // map.
+    if idle_since.is_none()
+        && let Some(parent) = ids.iter().find_map(|id| path.view.maps.get(id))
+    {
         changes.extend(entities.iter().filter_map(|entity| path.log.remove_latest(parent, entity)));
     }
     Ok(Stored { reply: WorkReply::Forgotten(changes.len()), ..Stored::new(changes) })
@@ -50,21 +66,35 @@ pub(crate) fn forget(
 /// Whether a window state has an event after `since`, or may get one when a delivery commits.
 fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp) -> bool {
     let pending = &mut log.head.entities;
-    // The pending window state of a section has only the last of its uncommitted deliveries.
-    let awaits_commit = id != id.owner() && pending.queue(id, entity).is_some();
-    awaits_commit
-        || window_state_in(pending.latest(&log.state.store, id, entity).as_ref()).newest() > Some(since.0)
+
+    // A section gets its events by deliveries from other partitions. Its uncommitted window state has only
+    // the last of the uncommitted deliveries, so its newest time proves nothing.
+    let is_section = id != id.owner();
+    if is_section && pending.queue(id, entity).is_some() {
+        return true;
+    }
+
+    let latest = pending.latest(&log.state.store, id, entity);
+    window_state_in(latest.as_ref()).newest().is_some_and(|newest_ms| newest_ms > since.0)
 }
 
-/// The change that drops one window state; none if there is none.
+/// The change that drops one window state, which the caller must append next. `None` if the entity has no
+/// window state.
 pub(super) fn admit_drop(
     path: &mut WritePath<'_>,
     map: MapId,
     definition: &Arc<Definition>,
     entity: &[u8],
 ) -> Option<Change> {
+    // A job that is rebuilding the state from the rows must not bring it back, even if there is no live state
+    // now.
     path.log.maintenance.journals.forget(map, entity);
-    window_state_in(path.log.head.entities.latest(&path.log.state.store, map, entity).as_ref()).newest()?;
+
+    // A state without a newest event is empty.
+    let latest = path.log.head.entities.latest(&path.log.state.store, map, entity);
+    window_state_in(latest.as_ref()).newest()?;
+
+    // The events that still wait for their scores will follow the drop in the log, and begin the next state.
     let empty = Record::of(entity, &[]);
     path.admit_replacement(map, definition, &empty, WindowChange::Restore);
     Some(Change::Window { map, change: WindowChange::Drop(empty) })

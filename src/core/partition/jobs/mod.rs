@@ -1,4 +1,11 @@
-//! The primary's side of [jobs](crate::job): it stores what they have computed off the partition's thread.
+//! The primary's side of [jobs](crate::job).
+//!
+//! A job reads stored rows and computes its results off the partition's thread, while writes go on. It hands
+//! the results to the primary in batches, and the primary checks that they still apply before it stores them.
+//!
+//! `results` takes every batch, and passes it to the file for its kind: `barrier` waits for a condition,
+//! `amendment` changes rows, `swap` replaces rebuilt window states, `forget` and `erase` remove data, and
+//! `restore` stores the records of a backup, which `renumber` may have to adapt first.
 
 mod amendment;
 mod barrier;

@@ -1,8 +1,15 @@
-//! Renumbers the records of one map of a backup for a cluster that is running (protocol rule 104).
+//! Adapts the records of one map of a backup to a cluster that is running (protocol rule 104).
 //!
-//! The logs of that cluster go on, so no partition can skip to the row versions of the backup. A restored row
-//! gets the version of the entry that stores it, as any written row does. Latest rows and all other records
-//! get the lowest version.
+//! The restored map and its bindings get new ids, so the records are rewritten with those. They also need new
+//! row versions. A version is the seq of a log entry, and the logs of a running cluster go on, so no
+//! partition can skip ahead to the versions of the backup. [`Renumbering`] gives every record the lowest
+//! version, [`RESTORED`]. The primary then [`stamp`]s each row with the version of the entry that stores it,
+//! as it does any written row.
+//!
+//! A *latest map* shows the newest event of each entity of its parent map. Its rows keep the lowest version,
+//! as do the records of hidden tables. A latest row knows its event by the version with which that was
+//! created, in the event's column `__created`. That link would break, so the column is rewritten too: to a
+//! negative number that keeps the order of the events, and has a bit for "the latest row shows this event".
 
 use std::collections::HashMap;
 
@@ -22,13 +29,15 @@ use crate::{
     store::{Lineage, Parts, Record},
 };
 
-/// Gives a renumbered row the version of the entry that stores it. Other records, and those of a whole
-/// cluster, stay as they are.
+/// Gives a renumbered row the version of the entry that stores it. Other records stay as they are, and so
+/// does everything in the restore of a whole cluster.
 pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, seq: Seq) -> Record {
-    let is_renumbered = view.restoring.as_ref().is_some_and(|open| !open.fills_cluster());
-    match is_renumbered && table == map.map.id && map.map.latest_of.is_none() {
-        true => Record::new(&Parts { row_version: RowVersion(seq.0), ..record.parts() }),
-        false => record,
+    let is_renumbered = view.restoring.as_ref().is_some_and(|restore| !restore.fills_cluster());
+    let is_ordinary_row = table == map.map.id && map.map.latest_of.is_none();
+    if is_renumbered && is_ordinary_row {
+        Record::new(&Parts { row_version: RowVersion(seq.0), ..record.parts() })
+    } else {
+        record
     }
 }
 
@@ -38,17 +47,18 @@ pub(super) fn stamp(view: &View, map: &MapView, table: MapId, record: Record, se
 pub struct Renumbering {
     /// No row of the backup has a higher version.
     last: Seq,
-    /// The former version of each latest row so far, by its packed key.
+    /// The versions that the latest rows seen so far have in the backup, by their packed keys.
     shown: HashMap<Box<[u8]>, RowVersion>,
 }
 
 impl Renumbering {
-    /// For a backup whose row versions are at most `last`.
+    /// Begins the renumbering for a backup whose row versions are at most `last`.
     pub fn new(last: Seq) -> Self {
         Renumbering { last, shown: HashMap::new() }
     }
 
-    /// The table in the cluster and the records for it; none if the table is not one of the restored map.
+    /// Renumbers records of a table of the backup. Returns the id of that table in the cluster, and the new
+    /// records. Returns `None` if the table does not belong to the restored map.
     ///
     /// # Errors
     /// `invalid` or `internal` if a row does not fit the map; `unavailable` if `view` does not have the map.
@@ -61,25 +71,37 @@ impl Renumbering {
     ) -> Result<Option<(MapId, Vec<Record>)>> {
         let Some(owner) = restored.maps.get(&table.owner()) else { return Ok(None) };
         let map = view.maps.get(owner).ok_or_else(|| Error::unavailable("the restored map is gone"))?;
+
+        // Of this hidden table only the times of expired events are restored. Its delivery watermarks are
+        // positions in the logs of the old cluster.
         if table == table.marks() {
             records.retain(is_high_water_mark);
         }
         if map.map.latest_of.is_some() {
             self.shown.extend(records.iter().map(|latest| (latest.key().into(), latest.row_version())));
         }
-        let renumber = |record: &Record| match table == table.owner() {
-            true => self.row(restored, map, record),
-            false => Ok(Record::new(&Parts { row_version: RESTORED, ..record.parts() })),
-        };
-        Ok(Some((table.with_owner(*owner), records.iter().map(renumber).collect::<Result<_>>()?)))
+
+        let has_rows = table == table.owner();
+        let mut renumbered = Vec::with_capacity(records.len());
+        for record in &records {
+            renumbered.push(if has_rows {
+                self.renumber_row(restored, map, record)?
+            } else {
+                Record::new(&Parts { row_version: RESTORED, ..record.parts() })
+            });
+        }
+        Ok(Some((table.with_owner(*owner), renumbered)))
     }
 
-    /// The lineage of a binding whose revisions are forgotten is dropped: its id may be another's here.
-    fn row(&self, restored: &RestoredMap, map: &MapView, record: &Record) -> Result<Record> {
-        let lineage = record.lineage().filter_map(|from| {
-            let binding = *restored.bindings.get(&from.binding)?;
-            Some(Lineage { binding, kept_from: from.kept_from.map(|_| RESTORED), ..from })
+    fn renumber_row(&self, restored: &RestoredMap, map: &MapView, record: &Record) -> Result<Record> {
+        // The lineage names the binding of each score. If the backup no longer knows a binding, its entry is
+        // dropped, because that id may belong to another binding in this cluster.
+        let lineage = record.lineage().filter_map(|entry| {
+            let binding = *restored.bindings.get(&entry.binding)?;
+            let kept_from = entry.kept_from.map(|_| RESTORED);
+            Some(Lineage { binding, kept_from, ..entry })
         });
+
         let value = self.with_creation(map, record)?;
         Ok(Record::new(&Parts {
             value: value.as_deref().unwrap_or(record.value()),
@@ -90,24 +112,34 @@ impl Renumbering {
         }))
     }
 
-    /// The packed row with a creation before every entry of this cluster; none if the map has no rolling
-    /// features.
+    /// The packed row with a value of `__created` that comes before every entry of this cluster. `None` if
+    /// the row stays as it is, as in a map without rolling features.
     fn with_creation(&self, map: &MapView, record: &Record) -> Result<Option<Vec<u8>>> {
         let Some(plan) = &map.rolling else { return Ok(None) };
         let row = RowRef::trusted(&plan.schema, record.value())?;
-        let latest = map.latest.as_ref().and_then(|latest| latest.key_of(affinity_of(record.key())?));
-        let latest = latest.and_then(|key| self.shown.get(key.packed()).copied());
-        let creation = Creation::decode(created(plan, record)).restored(self.last, latest).encode();
-        // Under the schema that the row has, unless that is from before the map had rolling features.
-        let own = map.map.schemas().iter().find(|schema| schema.id() == row.schema_id());
-        let (schema, column) =
-            own.and_then(|own| Some((own, own.column(CREATED)?))).unwrap_or((&plan.schema, plan.created));
+        let latest_version = self.latest_version(map, record);
+        let creation = Creation::decode(created(plan, record)).restored(self.last, latest_version).encode();
+
+        // The row is edited under the schema that it was packed with. If that is from before the map had
+        // rolling features, it lacks the column, and the row is repacked under the present one.
+        let own_schema = map.map.schemas().iter().find(|schema| schema.id() == row.schema_id());
+        let (schema, column) = match own_schema {
+            Some(own) if let Some(column) = own.column(CREATED) => (own, column),
+            _ => (&plan.schema, plan.created),
+        };
         let edited = Editor::new(schema, record.value()).and_then(|mut editor| {
             editor.set(column, Scalar::I64(creation))?;
             editor.finish()
         });
-        // The column does not fit into a row at the size limit. That row loses its place in the order, but is
-        // restored.
+
+        // A new column does not fit into a row at the size limit. Such a row loses its place in the order,
+        // but is restored.
         if row.is_null(plan.created) { Ok(edited.ok()) } else { edited.map(Some) }
+    }
+
+    /// The version that the latest row of an event's entity has in the backup, if there is such a row.
+    fn latest_version(&self, map: &MapView, event: &Record) -> Option<RowVersion> {
+        let key = map.latest.as_ref()?.key_of(affinity_of(event.key())?)?;
+        self.shown.get(key.packed()).copied()
     }
 }

@@ -1,4 +1,13 @@
-//! The primary's side of a restore, and the partitions that get each record of a backup.
+//! The primary's side of a restore, and the rules for which records a backup has, and which partitions get
+//! them (protocol rules 53 and 104).
+//!
+//! A backup has the rows and the window states of its maps, and the records of two more hidden tables:
+//! - The *watermarks of splits* say how far each partition has applied the records of source connectors.
+//! - A map's table [`MapId::marks`] has two kinds of records. The *delivery watermarks* say how far the
+//!   events from other partitions have been folded. The *high-water marks* are the latest event times among
+//!   the expired rows, by which jobs know that rows are missing.
+//!
+//! The records come to the primary in batches. A batch may be repeated, so storing it is idempotent.
 
 use std::ops::Range;
 
@@ -13,7 +22,7 @@ use crate::{
     partition::{
         commit::positions::Positions,
         replica::{
-            entry::Change,
+            entry::{Change, Changes},
             positions::{Monotonic, id_of},
             window_states::WindowChange,
         },
@@ -23,16 +32,18 @@ use crate::{
     store::Record,
 };
 
-/// Whether a backup has a record of a table that [is backed up](MapId::is_backed_up). The marks of deliveries
-/// are positions in the logs of this cluster, and mean nothing in another.
+/// Whether a backup includes this record of a table that [is backed up](MapId::is_backed_up).
+///
+/// Only delivery watermarks are left out. They are positions in the logs of this cluster, and mean nothing in
+/// another.
 pub fn is_saved(table: MapId, record: &Record) -> bool {
     table != table.marks() || is_high_water_mark(record)
 }
 
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
-/// `origin` is the partition that has saved the record; none if the backup has another number of partitions.
-/// Watermarks are then left out, because nothing tells their new partition.
+/// `origin` is the partition that has saved the record. It is `None` if the backup has another number of
+/// partitions.
 pub fn restored_partitions(
     table: MapId,
     record: &Record,
@@ -41,57 +52,79 @@ pub fn restored_partitions(
 ) -> Range<u16> {
     let only = |partition: PartitionId| partition.0..partition.0 + 1;
     if table == MapId::WATERMARKS {
+        // With another number of partitions, nothing tells where the watermark of a split belongs.
         origin.map_or(0..0, only)
     } else if table != table.marks() {
+        // Rows and window states are placed by their keys.
         only(partition_of_packed(record.key(), count))
     } else if is_high_water_mark(record) {
+        // With another number of partitions, the expired rows could have belonged to any of them.
         origin.map_or(0..count, only)
     } else {
         0..0
     }
 }
 
-/// Whether a mark has the time of the newest expired row.
+/// Whether a record of the table [`MapId::marks`] has the time of the newest expired row. The lower ids are
+/// those of delivery watermarks.
 pub(super) fn is_high_water_mark(mark: &Record) -> bool {
     id_of(mark).is_some_and(|id| id >= FIRST_ID)
 }
 
 impl WritePath<'_> {
+    /// The changes that store records of a backup in a table. Records that are there already are skipped.
     pub(super) fn restore_rows(&self, known: &MapView, table: MapId, rows: Vec<Record>) -> Result<Stored> {
         self.check_restoring(known)?;
+
+        // The log continues above the versions of the backup. A row beyond that would share its version with
+        // a later write.
         let log = &self.log;
         if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
             return Err(Error::invalid("a row has a later version than its backup"));
         }
-        let restore = |new: Record| match table == table.marks() && is_high_water_mark(&new) {
-            true => Some(Positions(log).raise(table, id_of(&new)?, &u64::of(Some(&new)))?.0),
-            false => log.latest_by_key(table, new.key()).is_none().then(|| Change::Put {
-                map: table,
-                old: None,
-                new: stamp(self.view, known, table, new, log.next_seq()),
-            }),
-        };
-        Ok(Stored::new(rows.into_iter().filter_map(restore).collect()))
+
+        let mut changes = Changes::new();
+        for row in rows {
+            if table == table.marks() && is_high_water_mark(&row) {
+                // A partition may get the high-water marks of several saved partitions, and keeps the
+                // highest.
+                if let Some(id) = id_of(&row)
+                    && let Some((raise, _)) = Positions(log).raise(table, id, &u64::of(Some(&row)))
+                {
+                    changes.push(raise);
+                }
+            } else if log.latest_by_key(table, row.key()).is_none() {
+                let new = stamp(self.view, known, table, row, log.next_seq());
+                changes.push(Change::Put { map: table, old: None, new });
+            }
+        }
+        Ok(Stored::new(changes))
     }
 
+    /// The changes that store window states of a backup. `map` is the map or the section of context that
+    /// keeps them.
     pub(super) fn restore_window_states(
         &self,
         known: &MapView,
         map: MapId,
         states: Vec<Record>,
     ) -> Result<Stored> {
-        // A window state with a stale time would soon be dropped as idle.
+        // Without the cluster time, the window states would get a stale time, and soon be dropped as idle.
         self.log.env.now.wall.known()?;
         self.check_restoring(known)?;
+
         let restore = |state| Change::Window { map, change: WindowChange::Restore(state) };
         Ok(Stored::new(states.into_iter().map(restore).collect()))
     }
 
+    /// Fails unless the map is being restored, has the definition that the restore knows, and there is memory
+    /// for more records.
     fn check_restoring(&self, known: &MapView) -> Result<()> {
-        if self.view.check_not_restoring(known.map.id).is_err() {
-            self.amendable(known).map(drop)
-        } else {
-            Err(outdated())
+        let is_restoring = self.view.check_not_restoring(known.map.id).is_err();
+        if !is_restoring {
+            return Err(outdated());
         }
+        self.amendable(known)?;
+        Ok(())
     }
 }

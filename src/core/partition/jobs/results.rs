@@ -1,4 +1,11 @@
-//! Takes the batches of jobs.
+//! The entry point for the batches that jobs send to a primary.
+//!
+//! Each kind of batch has a handler in a file beside this one. The handler checks the batch against the
+//! latest state of the partition, and returns its changes and its reply as [`Stored`]. This file appends the
+//! changes as one log entry, and sends the reply when that has committed.
+//!
+//! A job computes for a long time, and the map may be redefined meanwhile. So every batch brings the view of
+//! the map that the job has worked with, which the handlers call `known`.
 
 use embergrid_definitions::enrich::Incident;
 use embergrid_types::{Error, Result};
@@ -18,15 +25,16 @@ use crate::partition::{
     write::WritePath,
 };
 
-/// The longest wait of the reply to a batch for the delivery of its events, in microseconds.
+/// The longest time for which the reply to a batch waits for the delivery of its events to other partitions,
+/// in microseconds. The wait slows down a job that produces events faster than they are delivered.
 const DELIVERY_WAIT_US: u64 = 10_000_000;
 
-/// The changes of one batch, and its reply.
+/// The changes that store one batch, and its reply.
 #[derive(Default)]
 pub(crate) struct Stored {
     pub(crate) changes: Changes,
     pub(crate) reply: WorkReply,
-    /// The expressions that have failed on its rows.
+    /// The failures of expressions on the rows of the batch.
     pub(crate) incidents: Vec<Incident>,
 }
 
@@ -36,19 +44,21 @@ impl Stored {
     }
 }
 
-/// The error that makes a pass start over.
+/// The error for a batch that was computed under another definition of its map. It makes the job start over
+/// in this partition.
 pub(super) fn outdated() -> Error {
     Error::conflict("the map or its bindings have changed since the rows were read")
 }
 
 impl WritePath<'_> {
-    /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until
-    /// everything appended before has committed.
+    /// Stores a batch in one log entry, and replies when that commits.
     pub(crate) fn handle_job(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
         if let Err(error) = self.log.check_serving() {
             return effects.push(Effect::WorkReply(origin, Err(error)));
         }
+
         let resolved = match work {
+            // An update job is the exception: each of its rows takes the whole path of a write.
             JobWork::Update(job, keys) => return self.begin_update(origin, job, keys, effects),
             JobWork::Barrier(barrier) => self.barrier(&map, barrier),
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
@@ -66,26 +76,40 @@ impl WritePath<'_> {
             Err(error) => return effects.push(Effect::WorkReply(origin, Err(error))),
         };
         effects.extend(incidents.into_iter().map(|incident| Effect::Incident(map.map.clone(), incident)));
+
+        // Even without changes, the reply may rest on uncommitted entries. So it waits until all of them have
+        // committed.
         let reply = PendingReply::Work(origin, Box::new(Ok(reply)));
         if changes.is_empty() {
             return self.log.head.pending.reply_after_all(reply, effects);
         }
-        let replies = smallvec![reply];
-        let delivery_wait_us = DELIVERY_WAIT_US;
-        self.log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
+
+        let entry = NewEntry {
+            changes,
+            replies: smallvec![reply],
+            delivery_wait_us: DELIVERY_WAIT_US,
+            ..NewEntry::default()
+        };
+        self.log.append(entry, effects);
     }
 
-    /// The map as the partition has it, if it has the definition that a job knows.
+    /// The partition's own view of the map. Fails if the map has another definition than the job knows, or if
+    /// a disk that would have to log the batch is full.
     pub(super) fn unchanged(&self, known: &MapView) -> Result<&MapView> {
         self.log.check_disks()?;
-        Ok(self.view.maps.get(&known.map.id).filter(|view| view.map == known.map).ok_or_else(outdated)?)
+        match self.view.maps.get(&known.map.id) {
+            Some(view) if view.map == known.map => Ok(view),
+            _ => Err(outdated()),
+        }
     }
 
-    /// The [unchanged](Self::unchanged) map, if there is memory for the job's results.
+    /// Like [`unchanged`](Self::unchanged), but also fails if a node of the partition has no memory for the
+    /// job's results. Each amended row grows, and moves to a new allocation.
     pub(super) fn amendable(&self, known: &MapView) -> Result<&MapView> {
         let view = self.unchanged(known)?;
-        // Each row grows, and moves to other memory.
-        let full = self.log.full_node(None, &[]);
-        full.map_or(Ok(view), |node| Err(memory_limit_error(node, self.log.env.partition)))
+        if let Some(node) = self.log.full_node(None, &[]) {
+            return Err(memory_limit_error(node, self.log.env.partition));
+        }
+        Ok(view)
     }
 }

@@ -1,4 +1,15 @@
-//! Swaps rebuilt window states for the live ones, each in one entry (protocol rules 36 and 91).
+//! Swaps rebuilt window states for the live ones, while writes go on (protocol rules 36 and 91).
+//!
+//! A window state summarizes the recent events of one entity, with one *series* for each aggregated value. A
+//! job may compute it again from the stored rows: all of it in a *rebuild*, or only the series of newly added
+//! features in a *backfill*. No event may be lost or counted twice in the process:
+//!
+//! 1. The job opens a *journal*. From that point on, the primary records every new event in it.
+//! 2. The job folds the events up to that point into new states.
+//! 3. It sends these to the primary, which adds the journalled events that they lack, and replaces each live
+//!    state in one log entry. If too many are lacking, the primary returns them instead. The job then folds
+//!    them itself, and tries again.
+//! 4. A backfill finally *activates* the added series, so that new rows get their features.
 
 use std::sync::Arc;
 
@@ -27,16 +38,23 @@ use crate::{
 };
 
 impl WritePath<'_> {
+    /// Passes a barrier, and opens a journal there. The reply has the position of the barrier, or is `Done`
+    /// if there is nothing to rebuild.
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
         let reached = self.barrier(known, Barrier::Definition)?;
+
         let definition = self.log.head.definition(known.map.id)?;
-        if rebuild.is_backfill && definition.ready == definition.layout.series() {
+        let are_all_ready = definition.ready == definition.layout.series();
+        if rebuild.is_backfill && are_all_ready {
             return Ok(Stored::default());
         }
+
         self.log.maintenance.journals.open(rebuild);
         Ok(reached)
     }
 
+    /// Replies with the journalled events after each position, for a job that compares rebuilt states with
+    /// the live ones. A window state that was dropped on request meanwhile gets `None`.
     pub(super) fn read_journal(
         &self,
         known: &MapView,
@@ -48,15 +66,22 @@ impl WritePath<'_> {
 
         let mut readings = Vec::new();
         for JournalPosition { id, entity, offset } in positions {
-            let reading = JournalReading {
-                events: journal.since(*id, entity.packed(), *offset).to_vec(),
-                ready_series: self.log.head.definition(*id)?.ready,
-            };
-            readings.push((!journal.is_forgotten(*id, entity.packed())).then_some(reading));
+            let ready_series = self.log.head.definition(*id)?.ready;
+            if journal.is_forgotten(*id, entity.packed()) {
+                readings.push(None);
+            } else {
+                let events = journal.since(*id, entity.packed(), *offset).to_vec();
+                readings.push(Some(JournalReading { events, ready_series }));
+            }
         }
         Ok(Stored { reply: WorkReply::Journal(readings), ..Stored::default() })
     }
 
+    /// The changes that replace live window states by rebuilt ones. The primary folds at most `allowance`
+    /// bytes of journalled events for this.
+    ///
+    /// The reply has an item for each state: the events that the job has to fold first, or `None` if the job
+    /// is done with that state.
     pub(super) fn swap(
         &mut self,
         known: &MapView,
@@ -65,33 +90,41 @@ impl WritePath<'_> {
         mut allowance: usize,
     ) -> Result<Stored> {
         self.amendable(known)?;
-        // A window state with a stale time would soon be dropped as idle.
+        // Without the cluster time, the window states would get a stale time, and soon be dropped as idle.
         self.log.env.now.wall.known()?;
         let definitions: Vec<_> =
             states.iter().map(|state| self.log.head.definition(state.id)).collect::<Result<_>>()?;
+
         let mut changes = SmallVec::new();
         let mut behind = Vec::new();
         for (RebuiltState { id, state, offset }, definition) in states.iter().zip(&definitions) {
+            // A window state that was dropped on request during the job must not come back.
             let journal = self.log.maintenance.journals.of(rebuild)?;
             if journal.is_forgotten(*id, state.key()) {
                 behind.push(None);
                 continue;
             }
+
             let missing = journal.since(*id, state.key(), *offset);
             let missing = if Mutant::BackfillMissesEvents.is_on() { &[] } else { missing };
-            behind.push((missing.len() > allowance).then(|| missing.to_vec()));
-            if let Some(left) = allowance.checked_sub(missing.len()) {
-                allowance = left;
-                let state =
-                    with_events(&definition.layout, state, journalled(missing).map(|(_, event)| event));
-                let change = if rebuild.is_backfill { WindowChange::Backfill } else { WindowChange::Restore };
-                self.admit_replacement(*id, definition, &state, change);
-                changes.push(Change::Window { map: *id, change: change(state) });
+            if missing.len() > allowance {
+                behind.push(Some(missing.to_vec()));
+                continue;
             }
+            allowance -= missing.len();
+            behind.push(None);
+
+            // A backfill replaces only the series that are not ready, and a rebuild the whole state.
+            let caught_up =
+                with_events(&definition.layout, state, journalled(missing).map(|(_, event)| event));
+            let change = if rebuild.is_backfill { WindowChange::Backfill } else { WindowChange::Restore };
+            self.admit_replacement(*id, definition, &caught_up, change);
+            changes.push(Change::Window { map: *id, change: change(caught_up) });
         }
         Ok(Stored { reply: WorkReply::Behind(behind), ..Stored::new(changes) })
     }
 
+    /// The changes that end a backfill: all series of the map become ready.
     pub(super) fn activate(&self, known: &MapView) -> Result<Stored> {
         let view = self.amendable(known)?;
         let map = view.map.id;
@@ -99,13 +132,15 @@ impl WritePath<'_> {
         let definition =
             Arc::new(Definition { ready: before.layout.series(), layout: before.layout.clone() });
 
+        // The added series lack the events of the rows that have expired so far. The same entry records up to
+        // which time that is.
         let mut changes: Changes = smallvec![Change::Define { map, definition }];
         changes.extend(self.record_seed_horizon(view, before.ready));
         Ok(Stored::new(changes))
     }
 
-    /// Lets later writes read a window state that the next entry stores. Events that wait for their scores
-    /// follow that entry in the log, but those writes count them already.
+    /// Makes later writes read the window state that the next log entry stores, without waiting for its
+    /// commit. `change` is the kind of change by which `state` replaces the live one.
     pub(super) fn admit_replacement(
         &mut self,
         id: MapId,
@@ -114,16 +149,27 @@ impl WritePath<'_> {
         change: fn(Record) -> WindowChange,
     ) {
         let WritePath { log, table, .. } = self;
-        let queue = log.head.entities.queue(id, state.key()).into_iter().flatten();
-        let queued = queue.filter_map(|op| Some(Event(table.write(*op)?.event.as_ref()?.event.value())));
-        let ahead = change(with_events(&definition.layout, state, queued));
+
+        // Some events of the entity may be admitted, and still wait for their scores. They will follow the
+        // replacement in the log, but later writes have to count them already.
+        let waiting_writes = log.head.entities.queue(id, state.key()).into_iter().flatten();
+        let waiting_events = waiting_writes.filter_map(|op| {
+            let admitted = table.write(*op)?.event.as_ref()?;
+            Some(Event(admitted.event.value()))
+        });
+        let replacement = change(with_events(&definition.layout, state, waiting_events));
+
         let latest = log.head.entities.latest(&log.state.store, id, state.key());
-        log.head.entities.admit(id, Fold::new(latest, ahead, definition.clone()));
+        log.head.entities.admit(id, Fold::new(latest, replacement, definition.clone()));
     }
 }
 
+/// The record of a window state with these events folded in.
 fn with_events<'a>(layout: &Layout, state: &Record, events: impl Iterator<Item = Event<'a>>) -> Record {
-    events.fold(state.clone(), |state, event| {
-        Record::of(state.key(), &WindowState(state.value()).fold(layout, event))
-    })
+    let mut state = state.clone();
+    for event in events {
+        let folded = WindowState(state.value()).fold(layout, event);
+        state = Record::of(state.key(), &folded);
+    }
+    state
 }

@@ -1,32 +1,37 @@
-//! The conditions for which a job can wait at a primary, and the point at which one was reached (protocol
-//! rule 90).
+//! Barriers, by which a job synchronizes with the primary of a partition (protocol rule 90).
+//!
+//! Before a job reads the rows of a partition, it has to know that earlier work is visible there. So it sends
+//! a [`Barrier`] with a condition. The primary answers once the condition holds and all entries up to then
+//! are committed. The answer is the position at which that happened, and a later barrier can refer to it.
 
 use embergrid_types::{JobId, MapId, RowVersion};
 use serde::{Deserialize, Serialize};
 
-/// The point at which a primary has reached a barrier.
+/// The position at which a primary has reached a barrier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The seq of the last entry before it.
     pub version: RowVersion,
-    /// The last operation that has had to wait. Its number is valid in this tenure only.
+    /// The number of the last operation that had to wait, for example for its scores. It means nothing to a
+    /// later primary.
     pub(crate) operation: u64,
 }
 
 /// The condition of a barrier. While it does not hold, the reply is `unavailable`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Barrier {
-    /// None: it only waits for the commit.
+    /// No condition: the barrier only waits for the commit.
     Committed,
-    /// The partition has the job's definition of the map and its bindings, and there is memory for
-    /// amendments.
+    /// The partition has the same definition of the map and its bindings as the job, and there is memory for
+    /// the job's changes of rows.
     Definition,
-    /// The map's events up to an earlier barrier are delivered.
+    /// The map's events from before an earlier barrier are delivered to the partitions of their entities.
     Delivered(Mark),
     /// No row has expired that the windows of this map or section still count. Otherwise the reply is
     /// `invalid`.
     Unexpired(MapId),
-    /// None. The reply has the [horizons](crate::partition::WorkReply::Horizons) of the map's windows.
+    /// No condition. The reply has the [horizons](crate::partition::WorkReply::Horizons) of the map's
+    /// windows: the latest event times among its expired rows.
     Horizons,
     /// The partition knows this update job, and has no batch of it under way.
     Idle(JobId),

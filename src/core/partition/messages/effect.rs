@@ -1,4 +1,8 @@
-//! Effects: the output of a [`Core`](crate::partition::Core).
+//! The effects of a [`Core`](crate::partition::Core), the state machine of one replica.
+//!
+//! A core does no I/O and runs no model. It describes each such action as an [`Effect`], and its caller
+//! carries it out: the node's runtime in production, the simulator in tests. The result of an action, if it
+//! has one, comes back as an input.
 
 use std::sync::Arc;
 
@@ -35,16 +39,16 @@ pub enum Effect {
     Invoke(Box<ProcessorTask>),
     /// Send a reply to a client.
     Reply {
-        /// The origin of the request.
+        /// The reply address of the request.
         origin: Origin,
         /// The answer.
         answer: Result<Outcome, Error>,
     },
     /// Send a reply to a source or a job.
     WorkReply(Origin, Result<WorkReply, Error>),
-    /// Forward an unresolved request to the node that the role was handed to. The request
-    /// keeps its id, and the answer goes to its origin. A caller that cannot forward may refuse it as a
-    /// request for another primary.
+    /// Forward a request that was not executed to the new primary, after a hand-over. The request keeps its
+    /// id, and the answer goes to its reply address. A caller that cannot forward may refuse it as a request
+    /// for another primary.
     Forward {
         /// The node of the new primary.
         to: NodeId,
@@ -54,7 +58,8 @@ pub enum Effect {
     /// Publish an entry that is committed and applied here, whatever the replica's role. Entries come in
     /// order, each once, unless that is [turned off](crate::partition::Core::set_publishing).
     Publish(Arc<Entry>),
-    /// Account for an entry that a primary commits while a node is at its memory limit.
+    /// Count the memory that an entry adds and frees. A primary emits this for its commits while any node is
+    /// at its memory limit.
     Grown {
         /// The entry.
         seq: Seq,
@@ -91,15 +96,15 @@ pub enum Effect {
         /// The change.
         change: Proposal,
     },
-    /// Read entries from disk, and hand them back as [`Input::LogRead`](crate::partition::Input::LogRead): as
-    /// many as are there.
+    /// Read as many of these entries as the disk has, and hand them back as
+    /// [`Input::LogRead`](crate::partition::Input::LogRead).
     ReadLog {
         /// The learner that has missed them.
         learner: JoinId,
         /// The entries.
         range: LogRange,
     },
-    /// Alert the operator: the replicas hold different rows, and nobody can say which are right.
+    /// Alert the operator: the replicas hold different rows, with no majority on the primary's side.
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
@@ -111,12 +116,12 @@ pub enum Effect {
     Labelled(NewLabel),
     /// Compare the revisions of a binding on this row, if there is time.
     Served(Served),
-    /// Count a fill of this replica that begins.
+    /// Count the start of a fill, the transfer of the partition to this replica.
     Fill(FillKind),
 }
 
 impl Effect {
-    /// The first attempt to send a message, or an answer.
+    /// Sends a message to another partition for the first time.
     pub(crate) fn exchange(to: PartitionId, message: Exchange) -> Self {
         Effect::Exchange { to, message, is_repeat: false }
     }
@@ -135,7 +140,7 @@ pub struct Difference {
     pub others: Vec<(JoinId, u64)>,
 }
 
-/// The two ways to fill a learner.
+/// The two ways to fill a learner, a replica that is joining the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FillKind {
     /// It gets a copy of the whole partition.
@@ -157,7 +162,7 @@ impl FillKind {
 /// A request to score one row under one binding.
 #[derive(Clone, Debug)]
 pub struct ScoreTask {
-    /// Names the request; it comes back with the scores.
+    /// Identifies the request, and comes back with the scores.
     pub ticket: Ticket,
     /// The binding, which says what to compute.
     pub binding: Arc<Compiled>,
@@ -177,7 +182,7 @@ pub struct ScoreTask {
 /// A request for the reasons of one stored row.
 #[derive(Clone, Debug)]
 pub struct ReasonsTask {
-    /// Names the request; it comes back with the reasons.
+    /// Identifies the request, and comes back with the reasons.
     pub ticket: Ticket,
     /// The row's map.
     pub map: MapId,

@@ -1,5 +1,17 @@
-//! The messages between the primaries of different partitions: reads of context, and deliveries of events
-//! (protocol rules 59 to 65, 92 and 93).
+//! The messages between the primaries of different partitions (protocol rules 59 to 65, 92 and 93).
+//!
+//! A row can need *context* from other partitions. A payment that is stored with its card may, for example,
+//! need the recent payments of its merchant. Each such need is a *section* of the map, and causes two kinds
+//! of traffic:
+//!
+//! - Before the row is scored, its primary sends a [`Read`] for the section's values. They come from a row of
+//!   another map (a lookup), or from the other entity's *window state*, the summary of its events.
+//! - After the row has committed, its own event has to be added to that window state. It waits in the
+//!   partition's *outbox* until a [`Delivery`] is acknowledged.
+//!
+//! So that writes in between do not miss the event, the read also *announces* it, and the receiver counts it
+//! from then on. Rows of one batch that read the same window state have *ranks*, and their reads are answered
+//! in that order.
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
@@ -25,16 +37,18 @@ pub enum Exchange {
     Values {
         /// The read.
         id: ReadId,
-        /// A packed row that has only the values; none if there will be none.
+        /// A packed row that has only the values. `None` if they cannot be read, so that the sender stops
+        /// asking.
         row: Option<Bytes>,
     },
-    /// The answer to a read whose looked-up values have this many bytes, which it does not allow.
+    /// The answer to a read whose looked-up values have this many bytes, more than its `max_bytes`.
     TooLong(ReadId, usize),
-    /// Says that a read has arrived, and waits for its turn.
+    /// Says that a read has arrived, and waits for the reads of lower ranks.
     Held(ReadId),
-    /// Gives up a turn for which no read will come.
+    /// Gives up a rank for which no read will come, so that higher ranks need not wait for it.
     Skip(Turn),
-    /// Asks which of these rows of a map, whose events are pending at the sender, are still in flight.
+    /// Asks whether these rows of a map are still in flight. Their events were announced to the sender, and
+    /// not delivered yet.
     Inquire(MapId, Vec<RowId>),
     /// The rows of an inquiry whose events will be delivered.
     Confirm(MapId, Vec<RowId>),
@@ -55,22 +69,22 @@ pub struct ReadId {
     /// The generation and the epoch in which the write began to read. They fence off the answers to an
     /// earlier primary.
     pub began: (Generation, Epoch),
-    /// The catalog version then. A write that starts over at a cut-over ignores the answers to its first
-    /// attempt.
+    /// The catalog version at that time. A write that starts over under a new version ignores the answers to
+    /// its first attempt.
     pub catalog: CatalogVersion,
     /// The primary's number for the write.
     pub operation: u64,
     /// The number of the section.
     pub section: u8,
-    /// Whether the read wants no values: with `read_by`, a row counts for another entity than the one that it
-    /// reads.
+    /// Whether the read only announces an event, and wants no values. With `read_by`, a row counts for
+    /// another entity than the one that it reads.
     pub only_announces: bool,
 }
 
 /// A request for the values of one section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Read {
-    /// It comes back with the answer.
+    /// Identifies the read, and comes back with the answer.
     pub id: ReadId,
     /// The map that is written.
     pub map: MapId,
@@ -84,27 +98,28 @@ pub struct Read {
     pub ready: SchemaId,
     /// The row that is written, if the section compares its values.
     pub row: Option<Record>,
-    /// Whether it counts pending events. A dry run does not.
+    /// Whether it counts announced events. A dry run does not.
     pub counts_pending: bool,
     /// The row's event for this window state, if it has one.
     pub announcement: Option<Announcement>,
-    /// The reading row's turn, if other rows of its batch share the window state.
+    /// The rank of the reading row, if other rows of its batch share the window state.
     pub turn: Option<Turn>,
-    /// Whether it has stopped waiting for the turns before its own.
+    /// Whether it has given up waiting for the reads of lower ranks.
     pub is_overdue: bool,
-    /// The most bytes of texts that a lookup may answer with (protocol rule 111).
+    /// The most bytes of texts that a lookup may answer with. The sender has to reserve memory before it asks
+    /// for more (protocol rule 111).
     pub max_bytes: usize,
 }
 
 impl Read {
-    /// About how many bytes it takes beside its own.
+    /// The approximate size of its data on the heap, in bytes.
     pub(crate) fn payload(&self) -> usize {
         let event = self.announcement.as_ref().map_or(0, |announcement| announcement.event.len());
         self.key.packed().len() + self.row.as_ref().map_or(0, Record::size) + event
     }
 }
 
-/// An admitted event, sent ahead of its delivery.
+/// An event that is sent ahead of its delivery, so that other rows count it before it has committed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The event's row.
@@ -118,12 +133,16 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Whether it may be of the event of its row with this number. A later announcement of the same primary
-    /// is of a row that was removed and written again. That of a later primary may be a retry, which is void
-    /// if the first attempt commits after all.
+    /// Whether this may be the announcement of the delivered event `number` of the same row.
     pub(crate) fn may_be(&self, number: Position) -> bool {
-        self.earliest <= number
-            || (self.earliest.generation == number.generation && self.tenure > number.epoch)
+        if self.earliest <= number {
+            return true;
+        }
+
+        // The announcement was made after that event's entry. If the same primary made it, the row was
+        // removed and written again, and this is a new event. But a later primary may have announced a retry,
+        // which is void if the first attempt commits after all.
+        self.earliest.generation == number.generation && self.tenure > number.epoch
     }
 }
 
@@ -132,7 +151,7 @@ impl Announcement {
 pub struct Delivery {
     /// The map.
     pub map: MapId,
-    /// The catalog version that the receiver must have cut over to.
+    /// The catalog version that must be in effect at the receiver.
     pub catalog: CatalogVersion,
     /// The generation and the epoch of the sender. They fence off the announcements of earlier primaries.
     pub sent_in: (Generation, Epoch),
@@ -140,11 +159,16 @@ pub struct Delivery {
     pub events: Vec<OutboxEvent>,
 }
 
-/// An event as a record of the [outbox](MapId::outbox).
+/// An event as a record of the [outbox](MapId::outbox). The sizes are in bytes:
 ///
 /// ```text
-/// key     bytes: the position of the entry that wrote it: generation (4), epoch (8), seq (8); its index in that entry (4); its row (8)
-/// value   section (1); the length of the entity's packed key (2), and that key; the packed event
+/// key     the kind of key (1)
+///         the position of the entry that wrote the event: generation (4), epoch (8), seq (8)
+///         the event's index in that entry (4)
+///         the id of its row (8)
+/// value   the number of the section (1)
+///         the length of the entity's packed key (2), and that key
+///         the packed event
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -156,14 +180,19 @@ pub(crate) const POSITION_BYTES: usize = 20;
 impl OutboxEvent {
     /// The `index`-th event of the entry at `position`.
     pub(crate) fn new(position: Position, index: u32, row: RowId, event: &SectionEvent) -> Self {
-        const ROW_AT: usize = 1 + POSITION_BYTES + size_of::<u32>();
+        const INDEX_AT: usize = 1 + POSITION_BYTES;
+        const ROW_AT: usize = INDEX_AT + size_of::<u32>();
+
+        // The first byte keeps the kind of key, and all others are overwritten.
         let mut key = [KeyKind::Bytes as u8; ROW_AT + size_of::<RowId>()];
-        key[1..=POSITION_BYTES].copy_from_slice(position.pack().as_ref());
-        key[1 + POSITION_BYTES..ROW_AT].copy_from_slice(&index.to_be_bytes());
+        key[1..INDEX_AT].copy_from_slice(position.pack().as_ref());
+        key[INDEX_AT..ROW_AT].copy_from_slice(&index.to_be_bytes());
         key[ROW_AT..].copy_from_slice(&row.0.to_le_bytes());
+
         let entity = event.entity.packed();
-        let value =
-            [&[event.section], &(entity.len() as u16).to_le_bytes()[..], entity, &event.event].concat();
+        let entity_length = (entity.len() as u16).to_le_bytes();
+        let value = [&[event.section], &entity_length[..], entity, &event.event].concat();
+
         let row_version = RowVersion(position.seq.0);
         OutboxEvent(Record::new(&Parts { row_version, ..Parts::of(&key, &value) }))
     }
@@ -179,8 +208,8 @@ impl OutboxEvent {
         RowId(self.0.key().last_chunk().map_or(0, |id| u64::from_le_bytes(*id)))
     }
 
-    /// The number of the section, the packed key of the entity, and the packed event. None if the record is
-    /// malformed.
+    /// The number of the section, the packed key of the entity, and the packed event. Returns `None` if the
+    /// record is malformed.
     pub fn parts(&self) -> Option<(u8, &[u8], &[u8])> {
         let (&[section, low, high], rest) = self.0.value().split_first_chunk()?;
         let (entity, event) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
@@ -188,7 +217,7 @@ impl OutboxEvent {
     }
 }
 
-/// The number of an event. It is packed so that the order of the bytes is that of the positions.
+/// A position as the number of an event. It is packed big-endian, so that the bytes sort as the positions do.
 impl Monotonic for Position {
     fn is_above(&self, mark: &Self) -> bool {
         if Mutant::MarksWithoutGeneration.is_on() { self.seq > mark.seq } else { self > mark }
@@ -214,7 +243,7 @@ impl Monotonic for Position {
 }
 
 impl Exchange {
-    /// About how many bytes it takes on the wire, beside its own.
+    /// Its approximate size on the wire in bytes, without the size of the enum itself.
     pub(crate) fn payload(&self) -> usize {
         match self {
             Exchange::Read(read) => size_of::<Read>() + read.payload(),

@@ -1,4 +1,17 @@
-//! The messages between the replicas of a partition.
+//! Frames: the messages between the replicas of one partition.
+//!
+//! Every frame travels between the primary and one other replica. The primary asks, and the replica answers:
+//!
+//! | purpose | from the primary | to the primary |
+//! |---|---|---|
+//! | replicating entries | `Prepare` | `Prepared`, `Behind`, `Lacks` |
+//! | renewing the primary's lease | `Beacon` | `Lease` |
+//! | copying the partition to a new replica (a *fill*) | `Fill` | `Filled` |
+//! | comparing the rows | `Compare` | `Checksum` |
+//! | checking a primary that has restarted from disk | `Survey` | `Surveyed` |
+//!
+//! In steady state, entries and heartbeats travel on a link that many partitions share instead. Frames then
+//! only take over after a change of the configuration, or when the link stalls.
 
 use std::sync::Arc;
 
@@ -7,15 +20,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::partition::replica::{entry::Entry, snapshot::Part};
 
-/// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
+/// One message between two replicas. It may be lost, duplicated or reordered, which only costs time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Frame {
     /// The partition.
     pub partition: PartitionId,
     /// The sender's generation.
     pub generation: Generation,
-    /// The sender's epoch. The receiver drops frames of any other epoch than its own; the sender repeats
-    /// them.
+    /// The epoch of the sender's configuration. The receiver drops frames of any other epoch than its own,
+    /// and the sender repeats them.
     pub epoch: Epoch,
     /// The sender.
     pub from: JoinId,
@@ -49,14 +62,15 @@ pub enum Body {
     },
     /// From the primary: a heartbeat, which asks for a lease.
     Beacon {
-        /// When it was sent, on the primary's clock.
+        /// The time of sending, on the primary's clock.
         sent_us: u64,
         /// The commit point.
         committed: Seq,
     },
-    /// To the primary: the lease is granted. This replica will not be promoted before it has run out.
+    /// To the primary: the lease is granted. If this replica is promoted, it waits until the lease has run
+    /// out.
     Lease {
-        /// When the heartbeat was sent.
+        /// The `sent_us` of the heartbeat that it answers.
         sent_us: u64,
     },
     /// From the primary to a learner: a part of the copy that the learner starts from.
@@ -89,12 +103,13 @@ pub enum Body {
         /// The checksum over all rows.
         checksum: u64,
     },
-    /// From an unverified primary, also to former holders: asks whether their copy has more.
+    /// From a primary that has restarted from disk and is not verified yet: asks whether the receiver's copy
+    /// has more. It also goes to nodes that have left the partition but kept their copy.
     Survey {
         /// The end of the primary's log.
         end: Position,
     },
-    /// To the primary: the answer.
+    /// To the primary: the answer to a survey.
     Surveyed {
         /// The node with the copy.
         node: NodeId,
@@ -103,48 +118,49 @@ pub enum Body {
         /// The copy's standing relative to the primary's log.
         standing: Standing,
     },
-    /// From an unverified backup: its log does not have the entry that the primary's frame follows.
+    /// To the primary, from a backup that has restarted from disk: its log lacks the entry that a `Prepare`
+    /// continues from.
     Lacks {
         /// The entry.
         seq: Seq,
     },
 }
 
-/// The result of a part of a fill.
+/// A learner's answer to a part of a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// It is applied.
+    /// The part is applied.
     Taken,
-    /// The checksum is as of another entry than the last one that is applied: another comparison is needed.
+    /// The checksum is as of another entry than the last one that the learner has applied, so a new one is
+    /// needed.
     Missed,
     /// The rows differ from the primary's: the fill has failed.
     Differs,
-    /// The learner has kept its state up to this entry.
+    /// The learner has kept its state up to this entry, and may only need the entries after it.
     Has(Position),
-    /// The part, or the complete copy, is on its way to the disk.
+    /// The part, or the complete copy, is on its way to the disk. `Taken` follows when it is there.
     Saving,
-    /// The learner has a disk and no state: the log is to be shipped first.
+    /// The learner has a disk and no state, so it wants the primary's older log before the copy.
     WantsLog,
 }
 
 /// The result of comparing a copy with the log of an unverified primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It has entries that the primary lacks, and that may be committed.
+    /// The copy has entries that the primary lacks, and that may be committed.
     Ahead,
-    /// It has none, but may be behind itself.
+    /// The copy has no such entries. That proves little, because it may be out of date itself.
     NotAhead,
-    /// It has none, and is known to have every committed entry. So the primary has them too.
+    /// The copy has no such entries, and is known to have every committed one. So the primary has them too.
     Vouches,
 }
 
 impl Frame {
-    /// About how many bytes it takes on the wire.
+    /// Its approximate size on the wire, in bytes.
     pub fn payload(&self) -> usize {
         let body = match &self.body {
             Body::Prepare { entries, .. } => entries.iter().map(|entry| entry.payload()).sum(),
             Body::Fill { part, .. } => part.payload(),
-
             _ => 0,
         };
         size_of::<Frame>() + body

@@ -1,4 +1,8 @@
-//! Inputs of a [`Core`](crate::partition::Core).
+//! The inputs of a [`Core`](crate::partition::Core), the state machine of one replica.
+//!
+//! A core does no I/O and has no clock, so everything that happens to it arrives as an [`Input`]: requests,
+//! messages from other nodes, changes of metadata, the passing of time, and the results of the work that it
+//! has asked for through its effects.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,15 +56,17 @@ pub enum Input {
     },
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
-    /// A source has read records, and waits for the reply at this origin.
+    /// A source has read records. The reply goes to the given reply address.
     Source(Origin, SourceBatch),
     /// The node has another version of the catalog. It takes effect here through an entry of the log.
     View(Arc<View>),
     /// Time has passed: see [`Core::next_deadline`](crate::partition::Core::next_deadline).
     Tick,
-    /// The control leader grants the replica a lease, which it serves by while it is the only one in sync.
-    /// Zero ends the lease at once. Hand this in after the configuration that the leader knew when it granted
-    /// the lease: a replica that does not know yet that it was replaced must not serve by it.
+    /// The control leader grants a lease, which a primary needs while it is the only replica in sync. Zero
+    /// ends the lease at once.
+    ///
+    /// Hand this in after the configuration that the leader knew when it granted the lease. Otherwise a
+    /// replica that has been replaced, and does not know it yet, would serve under this lease.
     Lease {
         /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_types::Now::mono_us).
         until_us: u64,
@@ -68,18 +74,18 @@ pub enum Input {
     /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on
     /// one of them, unless caches are evicted there.
     Full(Arc<BTreeMap<NodeId, WhenFull>>),
-    /// The partitions that a node keeps which refuses writes at its memory limit, each with that node. A
-    /// primary refuses writes that have events for one of them.
+    /// The partitions with a replica on a node that refuses writes at its memory limit, each with that node.
+    /// A primary refuses writes that have events for one of these partitions.
     FullPartitions(Arc<BTreeMap<PartitionId, NodeId>>),
     /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
     FullDisks(Arc<BTreeSet<NodeId>>),
-    /// The idempotency keys that this node has memory for.
+    /// The kinds of requests with idempotency keys that this node still has memory for.
     Keys(KeyLimit),
     /// A [`DiskWrite`](crate::partition::DiskWrite) is done.
     Written(Receipt),
     /// The result of an [`Effect::ReadLog`](crate::partition::Effect::ReadLog).
     LogRead {
-        /// The learner.
+        /// The learner for which the entries were read.
         learner: JoinId,
         /// The entries.
         entries: Vec<Arc<Entry>>,
@@ -92,7 +98,7 @@ pub enum Input {
     Configuration(Arc<Configuration>),
     /// A frame from another replica.
     Frame(Frame),
-    /// A message from the primary of this partition or of another.
+    /// A message from the primary of the given partition, which may be this one.
     Exchange(PartitionId, Exchange),
     /// One copy of a [`Proposal::Admit`](crate::partition::Proposal::Admit) or
     /// [`Proposal::HandOver`](crate::partition::Proposal::HandOver) will never take effect. Hand this in at

@@ -1,7 +1,8 @@
-//! Calls of entry processors: their input and their output (protocol rule 82).
+//! The input and the output of a call of an entry processor (protocol rule 82).
 //!
-//! The partition does not run modules. It holds the key's lock, hands out a [`ProcessorTask`], and treats the
-//! [`ProcessorOutput`] like a client's write.
+//! An entry processor is a user's WebAssembly module that reads and changes one row. The partition does not
+//! run modules itself. It locks the key, hands out a [`ProcessorTask`], and treats the [`ProcessorOutput`]
+//! like a client's write.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +24,7 @@ use crate::{
 /// A request to run a processor on one key, with everything that the processor can read.
 #[derive(Clone, Debug)]
 pub struct ProcessorTask {
-    /// Names the request; it comes back with the output.
+    /// Identifies the request, and comes back with the output.
     pub ticket: Ticket,
     /// The version to run.
     pub processor: Arc<ProcessorVersion>,
@@ -37,37 +38,40 @@ pub struct ProcessorTask {
     pub row: Option<Record>,
     /// Partition time.
     pub now: Timestamp,
-    /// When the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
+    /// The time at which the client stops waiting, on the clock of [`embergrid_types::Now::mono_us`].
     pub deadline_us: Option<u64>,
-    /// The committed window state of the key's entity.
+    /// The committed window state of the key's entity: the summary of its events, from which rolling features
+    /// are read.
     pub(crate) window_state: Option<Record>,
-    /// The number of series of that window state which need no backfill.
+    /// The number of series in that window state that have all events. The others await their backfill.
     pub(crate) ready_series: usize,
 }
 
 impl ProcessorTask {
-    /// The size of the window state that [`features`](Self::features) reads.
+    /// The size of the window state that [`with_features`](Self::with_features) reads, in bytes.
     pub fn window_state_bytes(&self) -> usize {
         self.window_state.as_ref().map_or(0, Record::size)
     }
 
-    /// Calls `with` on the rolling features of the key's entity by column, as a read of them at
-    /// [`now`](Self::now) gives them.
+    /// Computes the rolling features of the key's entity as of [`now`](Self::now), and passes them to `with`,
+    /// by the index of their column.
     ///
     /// # Errors
-    /// `invalid` if the map has none.
+    /// `invalid` if the map has no rolling features.
     pub fn with_features<T>(&self, with: impl FnOnce(&BTreeMap<usize, Scalar<'_>>) -> T) -> Result<T> {
-        let plan = self
-            .map
-            .rolling
-            .as_ref()
-            .filter(|plan| !plan.is_retired())
-            .ok_or_else(|| no_features(&self.map))?;
+        let plan = match &self.map.rolling {
+            Some(plan) if !plan.is_retired() => plan,
+            _ => return Err(no_features(&self.map)),
+        };
+
         let window_state = window_state_in(self.window_state.as_ref());
-        let known =
-            plan.features(window_state, self.ready_series, Plan::present(window_state, self.now), None);
+        let time = Plan::present(window_state, self.now);
+        let computed = plan.features(window_state, self.ready_series, time, None);
+
+        // The processor sees every feature, as null if it has no value, but none of the grid's internal
+        // columns.
         let mut values: BTreeMap<_, _> = plan.columns().map(|column| (column, Scalar::Null)).collect();
-        values.extend(known.iter());
+        values.extend(computed.iter());
         values.retain(|column, _| !plan.schema.columns()[*column].is_internal());
         Ok(with(&values))
     }
@@ -78,7 +82,7 @@ impl ProcessorTask {
 pub struct ProcessorOutput {
     /// Its effect on the row.
     pub edit: RowEdit,
-    /// The value for the caller, as JSON; none for null.
+    /// The value for the caller, as JSON. `None` stands for null.
     pub value: Option<Arc<String>>,
 }
 

@@ -1,4 +1,13 @@
-//! The requests of jobs to a primary.
+//! The requests that jobs send to the primary of a partition.
+//!
+//! A job works through stored rows in the background, for example to score, backfill, update, erase or
+//! restore them. It reads rows without involving the partition's state machine, but every change has to go
+//! through the primary's log. So it sends its results in [`JobBatch`]es, each of which is answered once it
+//! has committed.
+//!
+//! Several requests concern *window states*, the summaries of an entity's events from which rolling features
+//! are read. To rebuild them while writes go on, a job has the primary record new events in a *journal*,
+//! computes the states from the stored rows, and has them swapped in.
 
 use std::sync::Arc;
 
@@ -18,24 +27,26 @@ use crate::{
 /// A request of a job about one map.
 #[derive(Debug)]
 pub struct JobBatch {
-    /// The recipient of the reply.
+    /// The reply address.
     pub origin: Origin,
-    /// The map and its bindings as the job knew them. If the partition has others, work that rests on them
-    /// gets a `conflict`.
+    /// The map and its bindings as the job knew them. If they have changed in the partition, work that
+    /// depends on them gets a `conflict`.
     pub map: Arc<MapView>,
     /// The content.
     pub work: JobWork,
 }
 
-/// The content of a batch. A repeat of it has no further effect.
+/// The content of a batch. All work is idempotent, so a job may repeat a batch whose outcome it does not
+/// know.
 #[derive(Clone, Debug)]
 pub enum JobWork {
-    /// No change.
+    /// Waits for a condition, and changes nothing.
     Barrier(Barrier),
-    /// Changes of rows, in one entry. The reply waits for the delivery of their events, which is the
-    /// back-pressure on a seed.
+    /// Changes rows, in one entry. The reply waits until their events are delivered to other partitions, so
+    /// that a backfill cannot produce events faster than they are taken.
     Amend(Arc<dyn Rebase>, Arc<[Amendment]>),
-    /// The next keys of an update job, in scan order. Those up to its position are skipped.
+    /// Updates the next keys of an update job, in scan order. Those that the job has visited before are
+    /// skipped.
     Update(JobId, Vec<Key>),
     /// A barrier from which on the events of some window states are journalled. The reply is `Done` if there
     /// is nothing to rebuild.
@@ -48,17 +59,18 @@ pub enum JobWork {
         rebuild: Arc<Rebuild>,
         /// The window states.
         states: Vec<RebuiltState>,
-        /// The bytes of events that the primary may fold. It hands the others to the job.
+        /// The bytes of journalled events that the primary may add itself. It returns any others to the job,
+        /// which adds them and tries again.
         allowance: usize,
     },
     /// Makes the added rolling features ready for new rows.
     Activate,
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
-    /// Rows, marks or watermarks of a backup, with their table. They keep their versions. Those that are
-    /// there already are skipped.
+    /// Restores records of a backup into a table: rows, or the watermarks of deliveries or sources. They keep
+    /// their versions. Those that are there already are skipped.
     RestoreRows(MapId, Vec<Record>),
-    /// Window states of a backup, with the id of their map or [section](MapId::section).
+    /// Restores window states of a backup, under the id of their map or [section](MapId::section).
     RestoreWindowStates(MapId, Vec<Record>),
     /// Drops the window states of entities (protocol rule 33).
     Forget {
@@ -71,14 +83,15 @@ pub enum JobWork {
     },
 }
 
-/// A request of an erasure to the primary.
+/// One step of an erasure, the job that removes all data of some entities.
 #[derive(Clone, Debug)]
 pub enum EraseStep {
     /// Removes rows.
     Rows(Vec<Key>),
     /// Removes the latest rows of entities, which are given by the keys of their window states.
     LatestRows(Vec<Key>),
-    /// Drops pending events. A void one would show its values to other rows until it times out.
+    /// Drops the events that were announced and not delivered yet. One whose write never commits would
+    /// otherwise show its values to other rows until it times out.
     PendingEvents,
     /// Drops window states of the map or of a [section](MapId::section), or erases values in them.
     WindowStates(MapId, Vec<Key>),

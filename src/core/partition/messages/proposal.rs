@@ -1,14 +1,22 @@
 //! The changes of a partition's configuration that its replicas propose to the control group.
+//!
+//! Only the control group changes which replicas hold a partition, and in which roles. But some facts are
+//! known only at the replicas, such as that a new one has caught up, or that a backup hangs. They report
+//! these as a [`Proposal`], which applies only if the configuration has not changed meanwhile.
+//!
+//! Two terms recur. A replica is *unverified* from a start from disk until it has been compared with the
+//! other copies. A *former holder* is a node that has left the partition but kept its copy.
 
 use embergrid_catalog::{Offer, Step};
 use embergrid_types::{JoinId, NodeId, Position};
 
-/// A change of the configuration that a primary asks the control group for.
+/// A change of the configuration that is asked of the control group. It comes from the primary, unless the
+/// variant says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Proposal {
-    /// The replica has everything: it becomes a member of the in-sync set.
+    /// The replica has every committed entry: it joins the in-sync set, which must acknowledge every entry.
     Admit {
-        /// A filled learner, or an eligible replica.
+        /// A learner whose copy is complete, or a removed replica that has missed no commit.
         join: JoinId,
     },
     /// The replica does not respond, or cannot be filled: it is removed.
@@ -33,7 +41,7 @@ pub enum Proposal {
         /// Whether this primary lacks committed entries.
         is_stale: bool,
     },
-    /// This unverified primary goes on without the copies that are silent.
+    /// This unverified primary goes on without waiting any longer for the copies that are silent.
     Waive {
         /// The end of its log.
         end: Position,
@@ -43,14 +51,16 @@ pub enum Proposal {
         /// The replica.
         join: JoinId,
     },
-    /// A former holder that was waived tells its commit point. It does not come from a primary.
+    /// From a former holder that was waived: its commit point, which shows whether the partition has gone on
+    /// without committed entries.
     Compare {
         /// The former holder.
         node: NodeId,
         /// The last entry that it knows to be committed.
         committed: Position,
     },
-    /// A former holder tells what it has. It does not come from a primary.
+    /// From a former holder, when no replica is in sync: the copy from which the partition could be
+    /// recovered.
     Offer {
         /// The former holder.
         node: NodeId,

@@ -1,4 +1,9 @@
 //! The data that a job and a primary exchange while window states are rebuilt (protocol rules 36 and 91).
+//!
+//! A *window state* is the summary of an entity's events, from which its rolling features are read. A job can
+//! compute it again from the stored rows, but new events keep arriving meanwhile. So the primary records
+//! those in a *journal*. The job hands in each [`RebuiltState`] with the place in the journal that it has
+//! reached, and the primary adds the rest before it swaps the state in.
 
 use std::sync::{Arc, atomic::AtomicUsize};
 
@@ -8,15 +13,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
 
-/// The window states that a pass rebuilds. Its `Arc` identifies a journal, which ends when the pass drops it.
+/// One attempt to rebuild window states. Its `Arc` identifies a journal, which ends when the job drops it.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
+    /// The window states that are rebuilt.
     pub(crate) scope: RebuildScope,
-    /// Whether it replaces only the series that are not ready.
+    /// Whether it replaces only the series that were added and are not ready, instead of the whole state.
     pub(crate) is_backfill: bool,
-    /// The limit for the journals of all its clones together. One that grows beyond it is dropped, and its
-    /// partition starts over.
+    /// The limit for the journals of all its clones together. A journal that grows beyond it is dropped, and
+    /// its partition starts over.
     pub(crate) max_bytes: usize,
+    /// The present size of those journals.
     pub(crate) total_bytes: Arc<AtomicUsize>,
 }
 
@@ -39,18 +46,19 @@ pub struct JournalPosition {
 /// The journalled events of one window state after a [`JournalPosition`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalReading {
+    /// The events, packed as in the journal.
     pub(crate) events: Vec<u8>,
     /// For the map's own entity, the number of series that this partition serves. The others await their
     /// backfill.
     pub(crate) ready_series: usize,
 }
 
-/// A window state that a job has folded.
+/// A window state that a job has computed.
 #[derive(Clone, Debug)]
 pub struct RebuiltState {
     /// The map or the section that keeps it.
     pub(crate) id: MapId,
-    /// Under the key of its entity.
+    /// The window state, under the key of its entity.
     pub(crate) state: Record,
     /// The bytes of the entity's journal that the job has taken into account.
     pub(crate) offset: usize,

@@ -1,4 +1,8 @@
-//! The replies to sources and jobs, and the replies that wait for a commit.
+//! The replies of a primary to sources and jobs, and the form in which any reply waits for its commit.
+//!
+//! Sources and jobs send batches of work, and get a [`WorkReply`] whose variant depends on the request. No
+//! reply, to them or to a client, is sent before its entry has committed, because a failover could still undo
+//! that. Until then it is kept as a [`PendingReply`].
 
 use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
@@ -13,33 +17,37 @@ pub enum WorkReply {
     /// All of the work is done.
     #[default]
     Done,
-    /// To the records of a source.
+    /// The reply to the records of a source.
     Source(BatchReply),
-    /// To a barrier.
+    /// The reply to a barrier: the position at which it was reached.
     Reached(Mark),
-    /// To the barrier that asks for them: the latest event times among the rows that have expired in the
+    /// The reply to the barrier `Horizons`: the latest event times among the rows that have expired in the
     /// partition.
     Horizons(embergrid_definitions::rolling::Horizons),
-    /// To amendments. All are stored, except for those that it counts.
+    /// The reply to a job's changes of rows. All are stored, except for those that are counted here.
     Amended {
-        /// A write holds the key: the job may try again.
+        /// The number of rows whose key is locked by a write. The job may try these again.
         locked: usize,
-        /// The row is gone, or has changed so that the amendment does not apply.
+        /// The number of rows that are gone, or have changed so that the amendment does not apply.
         obsolete: usize,
     },
-    /// So many window states were dropped.
+    /// The number of window states that were dropped.
     Forgotten(usize),
-    /// To a swap: for each window state, the journalled events that the job must fold first; none if it is
-    /// swapped.
+    /// The reply to a swap of rebuilt window states. For each state, it has the journalled events that the
+    /// job must add first, or `None` if the state is done.
     Behind(Vec<Option<Vec<u8>>>),
-    /// To a read of a journal: the events of each window state; none if it was forgotten since the journal
-    /// was opened.
+    /// The reply to a read of a journal. For each window state, it has the events, or `None` if the state was
+    /// dropped since the journal was opened.
     Journal(Vec<Option<JournalReading>>),
 }
 
 impl WorkReply {
+    /// The position in the reply to a barrier; `internal` for any other reply.
     pub(crate) fn into_mark(self) -> Result<Mark, Error> {
-        if let WorkReply::Reached(mark) = self { Ok(mark) } else { Err(self.unexpected()) }
+        match self {
+            WorkReply::Reached(mark) => Ok(mark),
+            other => Err(other.unexpected()),
+        }
     }
 
     /// The error for a reply that does not belong to its request.
@@ -49,14 +57,19 @@ impl WorkReply {
 
     /// The reply to the records of a source; `internal` for any other.
     pub fn into_source(self) -> Result<BatchReply, Error> {
-        if let WorkReply::Source(reply) = self { Ok(reply) } else { Err(self.unexpected()) }
+        match self {
+            WorkReply::Source(reply) => Ok(reply),
+            other => Err(other.unexpected()),
+        }
     }
 }
 
-/// A reply that is sent when an entry commits.
+/// A reply with its reply address, which is sent when an entry commits.
 #[derive(Debug)]
 pub(crate) enum PendingReply {
+    /// The answer to a client's request.
     Client(Origin, Answer),
+    /// The reply to the batch of a source or a job.
     Work(Origin, Box<Result<WorkReply, Error>>),
 }
 
@@ -68,7 +81,7 @@ impl PendingReply {
         });
     }
 
-    /// An error in its place.
+    /// The effect that sends `error` to the same address, instead of the reply.
     pub(crate) fn fail(self, error: Error) -> Effect {
         match self {
             Self::Client(origin, _) => Effect::Reply { origin, answer: Err(error) },

@@ -1,8 +1,16 @@
 //! Batches of a source's records, and the watermarks that make them idempotent (protocol rules 69 to 71).
 //!
-//! A *watermark* is the offset of the last record of a split that a partition has applied. It is a row of the
-//! hidden table [`WATERMARKS`](embergrid_types::MapId::WATERMARKS), and changes in the entry that writes the
-//! record's row.
+//! A source connector reads records from an *upstream* system, such as Kafka, files or PostgreSQL. Its input
+//! consists of *splits*: ordered sequences of records, each with an offset, such as a topic partition or a
+//! file. The reader sends each partition its records in a [`SourceBatch`], and gets a [`BatchReply`].
+//!
+//! After a failure, records are read and sent again. So each partition keeps a *watermark* for each split,
+//! the offset of the last record that it has applied, and skips the records up to there. The watermark is a
+//! row of the hidden table [`WATERMARKS`](embergrid_types::MapId::WATERMARKS), and changes in the same entry
+//! as the record's row.
+//!
+//! The effect of a record depends on its map. In a *state map*, every write replaces the row. In an *event
+//! map*, the first write fixes it, and later ones mostly change only its labels.
 
 use std::num::NonZeroI64;
 
@@ -61,23 +69,24 @@ pub struct SourceRecord {
     pub op: RecordOp,
     /// The columns whose fields it lacks, by their indices in the schema that has packed its row.
     pub absent: Vec<u16>,
-    /// Whether the record stands for one that `where` has dropped: it removes the row, or brings only the
-    /// labels of an event. Most of those find no row.
+    /// Whether the record stands for one that the source's `where` filter has dropped. It then removes the
+    /// row, or brings only the labels of an event. Most such records find no row.
     pub is_filtered: bool,
-    /// The position of the change in the origin's own log, if the record states one. A change that is
-    /// delivered again has a new offset, but the same position.
+    /// The position of the change in the upstream system's own log, if the record states one. A change that
+    /// is delivered again has a new offset, but the same position.
     pub position: Option<u64>,
-    /// The time of the change at the origin, if that is known. It dates a label that states no time, however
-    /// far behind the source is.
+    /// The time of the change upstream, if that is known. It dates a label that states no time, however far
+    /// behind the source is.
     pub changed_at: Option<Timestamp>,
     /// Set if the record is a row of a snapshot of its table, and not a change.
     pub snapshot: Option<SnapshotKind>,
-    /// The record's turns in its round, which the reader fills in (rule 93).
+    /// The record's ranks among those that are sent with it and read the same window states. The reader fills
+    /// them in (rule 93).
     pub turns: Vec<Turn>,
     /// The admission time of its event, which the reader fills in too: see
     /// [`Precedence`](embergrid_types::Precedence).
     pub batch_time_us: Option<NonZeroI64>,
-    /// Set if it is a dead letter that is sent again.
+    /// Set if this is the retry of a dead letter, a record that was given up earlier.
     pub guard: Option<Box<RetryGuard>>,
 }
 
@@ -86,7 +95,7 @@ pub struct SourceRecord {
 pub enum SnapshotKind {
     /// It is scored and decided like a new row.
     Live,
-    /// It gets its context from a replay, and is not decided.
+    /// It is loaded as history: a later replay computes its context, and it gets no decision.
     History,
 }
 
@@ -103,10 +112,12 @@ impl SourceBatch {
     /// The batch that retries one record. It has no range and moves no watermark, so the source need not be
     /// running.
     pub fn retry(source: &Source, mut record: SourceRecord, expected: Option<RowVersion>) -> Self {
-        // The mark of the newest split saves the row from a resync that is under way.
+        // A resync removes the rows whose source tag names an older split. The newest split keeps this row
+        // from that.
         record.split = source.splits.keys().next_back().copied().unwrap_or(record.split);
         record.offset = Offset::ZERO;
         record.guard = Some(Box::new(RetryGuard { source: source.connector.id, expected }));
+
         SourceBatch {
             resource_version: source.connector.resource_version,
             ranges: Vec::new(),
@@ -114,16 +125,18 @@ impl SourceBatch {
         }
     }
 
-    /// The split of each range, or the source of a retried record; none for one that the view lacks.
+    /// Looks up the split of each range in the catalog, and for a retried record its source. An item is
+    /// `None` if `view` does not know it.
     pub fn splits<'v>(&self, view: &'v View) -> impl Iterator<Item = Option<&'v SplitView>> {
-        let guard = self.records.first().and_then(|record| record.guard.as_deref());
         let splits = self.ranges.iter().map(move |range| view.splits.get(&range.split));
-        splits.chain(guard.map(|guard| view.retries.get(&guard.source)))
+        let guard = self.records.first().and_then(|record| record.guard.as_deref());
+        let retried = guard.map(|guard| view.retries.get(&guard.source));
+        splits.chain(retried)
     }
 }
 
 impl SourceRecord {
-    /// A record that has all of its fields, and no turns yet.
+    /// A record that has all of its fields, and no ranks yet.
     #[inline]
     pub fn new(split: SplitId, offset: Offset, key: Key, op: RecordOp) -> Self {
         SourceRecord {
@@ -153,25 +166,25 @@ pub enum RecordOp {
     Replace(Box<Replacement>),
     /// Sets columns. It is refused if there is no row.
     Update(Box<Patch>),
-    /// The origin has deleted the row. Only a state map removes it: see
+    /// The row was deleted upstream. Only a state map removes it: see
     /// [`DeleteEffect`](embergrid_catalog::DeleteEffect).
     Remove,
-    /// Saves the stored row from the sweep of this split: the origin still has it, but its values could not
-    /// be read (rule 98).
+    /// Keeps the stored row from the `Sweep` of this split. The row still exists upstream, but its values
+    /// could not be read (rule 98).
     Keep,
-    /// Removes the rows that the source has put through older splits (rule 98). The record's key is ignored.
+    /// Ends a *resync*, in which the source has read its whole table again through a new split. It removes
+    /// the rows that the source has put through older splits (rule 98). The record's key is ignored.
     Sweep,
 }
 
-/// A row after an `UPDATE` at the origin. Columns are given by their indices in the schema that has packed
-/// it.
+/// A row after an upstream `UPDATE`. Columns are given by their indices in the schema that has packed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// As in [`RecordOp::Put`], but the `unchanged` columns are null, even if they are not nullable.
     pub row: Bytes,
-    /// The columns that the origin has left out. They keep their stored values.
+    /// The columns that the upstream system has left out. They keep their stored values.
     pub unchanged: Vec<u16>,
-    /// Whether the origin may have changed the key or the affinity without telling the old one.
+    /// Whether the key or the affinity may have changed upstream, without the record telling the old one.
     pub may_have_moved: bool,
     /// The replacement's cause, which decides its effect if the map lacks the row.
     pub kind: ReplacementKind,
@@ -180,8 +193,8 @@ pub struct Replacement {
 /// The cause of a [`Replacement`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplacementKind {
-    /// The origin has changed a row. A state map inserts it. An event map skips it, because the event may
-    /// have expired or been erased, or may have counted under another key.
+    /// The row was changed upstream. If it is missing, a state map inserts it. An event map skips it, because
+    /// the event may have expired or been erased, or may have counted under another key.
     #[default]
     Update,
     /// A snapshot has read a row that may be new to the map. It is an event only if it is newer than every
@@ -192,13 +205,15 @@ pub enum ReplacementKind {
 }
 
 impl RecordOp {
-    /// Makes a put or a replacement a replacement of this kind.
+    /// Turns a put or a replacement into a replacement of this kind. Other operations stay as they are.
     pub fn mark_as(&mut self, kind: ReplacementKind) {
-        if let RecordOp::Put(row) = self {
-            let row = std::mem::take(row);
-            *self = RecordOp::Replace(Box::new(Replacement { row, kind, ..Replacement::default() }));
-        } else if let RecordOp::Replace(replacement) = self {
-            replacement.kind = kind;
+        match self {
+            RecordOp::Put(row) => {
+                let row = std::mem::take(row);
+                *self = RecordOp::Replace(Box::new(Replacement { row, kind, ..Replacement::default() }));
+            }
+            RecordOp::Replace(replacement) => replacement.kind = kind,
+            _ => {}
         }
     }
 
@@ -208,10 +223,16 @@ impl RecordOp {
         if let RecordOp::Replace(replacement) = self { Some(replacement.kind) } else { None }
     }
 
-    /// The row of a put or an upsert, which is expected to be an event.
+    /// The row of a put or an upsert, the operations that can create an event.
     #[inline]
     pub fn event_row(&self) -> Option<&Bytes> {
-        self.row().filter(|_| matches!(self.replacement_kind(), None | Some(ReplacementKind::Upsert)))
+        match self {
+            RecordOp::Put(row) => Some(row),
+            RecordOp::Replace(replacement) if replacement.kind == ReplacementKind::Upsert => {
+                Some(&replacement.row)
+            }
+            _ => None,
+        }
     }
 
     /// The whole row that it writes.
@@ -233,15 +254,16 @@ impl RecordOp {
         }
     }
 
-    /// The nearest operation of a client, which the stage `Resolve` refines.
+    /// The client operation that comes closest to this one. The write path starts from it, and refines it
+    /// when it sees the stored row.
     #[inline]
     pub(crate) fn to_op(&self) -> Op {
-        match (self, self.row()) {
-            (_, Some(row)) => {
-                Op::Put { value: row.clone(), mode: PutMode::Always, want_old: false, ttl: None }
-            }
-            (RecordOp::Update(patch), _) => Op::Patch(Patch::clone(patch)),
-            (RecordOp::Keep, _) => Op::SetTtl { ttl: None },
+        if let Some(row) = self.row() {
+            return Op::Put { value: row.clone(), mode: PutMode::Always, want_old: false, ttl: None };
+        }
+        match self {
+            RecordOp::Update(patch) => Op::Patch(Patch::clone(patch)),
+            RecordOp::Keep => Op::SetTtl { ttl: None },
             _ => Op::Remove { expected: None, want_old: false },
         }
     }
@@ -273,7 +295,7 @@ pub struct RecordCounts {
     pub late: u32,
     /// The removals.
     pub removals: u32,
-    /// The updates at the origin, in an event map.
+    /// The upstream updates, in an event map.
     pub replacements: u32,
     /// The removals and those updates that found no row.
     pub unmatched: u32,
@@ -298,7 +320,8 @@ pub struct RecordCounts {
     pub markers: u32,
 }
 
-/// Whether a partition's error is about the first record of a batch, which then becomes a dead letter.
+/// Whether a partition's error is about the first record of a batch. The reader then gives that record up,
+/// and stores it as a dead letter.
 pub fn is_refusal(error: &Error) -> bool {
     matches!(error.class, Class::Invalid | Class::NotFound)
 }
@@ -317,7 +340,7 @@ impl Watermark {
         id_of(row).map(SplitId)
     }
 
-    /// The watermark of a split that begins at `start`, given its row.
+    /// The watermark that a row stores. Without a row, it is `start`, the offset at which the split begins.
     pub fn offset(row: Option<&Record>, start: Offset) -> Offset {
         start.max(Monotonic::of(row))
     }

@@ -1,5 +1,9 @@
-//! Inputs that wait for the outcome of a hand-over (protocol rule 18): at the old primary until its proposal
-//! is accepted or refused, at the new one until it serves.
+//! Inputs that wait for the outcome of a hand-over (protocol rule 18).
+//!
+//! A *hand-over* moves the primary's role to a backup in a planned way. For a moment neither of the two may
+//! append entries, but no write should fail because of that. So both queue the inputs that would append: the
+//! old primary until its proposal is accepted or refused, and the new one until it serves. If the hand-over
+//! succeeds, the old primary forwards its queued requests. Otherwise it handles them itself.
 
 use std::collections::VecDeque;
 
@@ -30,8 +34,7 @@ impl DeferredInputs {
 }
 
 impl Primary<'_> {
-    /// Defers an input that only a serving primary can handle. Requests count against the admission limits
-    /// meanwhile.
+    /// Defers an input that only a serving primary can handle, and handles any other at once.
     pub(crate) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),
@@ -41,8 +44,9 @@ impl Primary<'_> {
             | Input::Invoked { .. }
             | Input::Source(..)
             | Input::Exchange(_, Exchange::Values { .. } | Exchange::TooLong(..)) => {
-                self.primary.deferred.inputs.push_back(input)
+                self.primary.deferred.inputs.push_back(input);
             }
+            // Deadlines and the delivery of committed events go on. All other timed work waits.
             Input::Tick => {
                 self.time_out_deferred(effects);
                 self.exchanges().tend_outbox(effects);
@@ -51,6 +55,7 @@ impl Primary<'_> {
         }
     }
 
+    /// Defers a request. It counts against the admission limits meanwhile, so that the queue stays bounded.
     fn defer_request(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
         let cost = Cost::of(&request);
         match self.primary.admission.check(cost) {
@@ -65,6 +70,7 @@ impl Primary<'_> {
     /// Handles all deferred inputs, in order of arrival.
     pub(crate) fn resume_deferred(&mut self, effects: &mut Vec<Effect>) {
         for input in std::mem::take(&mut self.primary.deferred).into_inputs() {
+            // A request is admitted again when it is dispatched, and must not count twice.
             if let Input::Request(request) = &input {
                 self.primary.admission.leave(Cost::of(request));
             }
@@ -81,6 +87,7 @@ impl Primary<'_> {
         if !inputs.iter().any(is_late) {
             return;
         }
+
         let (late, rest): (VecDeque<_>, _) = inputs.drain(..).partition(is_late);
         *inputs = rest;
         for input in late {
@@ -92,6 +99,7 @@ impl Primary<'_> {
     }
 }
 
+/// The deadline of an input. Only the requests of clients have one.
 fn deadline_us(input: &Input) -> Option<u64> {
     match input {
         Input::Request(request) => request.deadline_us,

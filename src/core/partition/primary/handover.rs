@@ -1,15 +1,20 @@
 //! Hand-over: a planned transfer of the primary's role to a backup (protocol rule 18).
 //!
-//! The supervisor appoints a successor. As soon as it can, the primary defers requests, appends nothing more,
-//! and waits until all of its entries are committed, and so acknowledged by the successor. It releases its
-//! lease and only then proposes the hand-over. The successor serves without waiting for the end of the lease
-//! that it granted.
+//! The supervisor appoints a successor, for example to balance the load or to drain a node. Then the primary
+//! takes these steps:
+//!
+//! 1. As soon as all in-sync replicas respond, it defers new requests, and appends nothing more.
+//! 2. It waits until all of its entries are committed, and so acknowledged by the successor.
+//! 3. It releases its lease, its right to serve, and only then proposes the hand-over to the control group.
+//!
+//! After a failover, a new primary must wait for the end of the lease that it granted. The successor need
+//! not, so there is no gap in service.
 //!
 //! That is safe because a primary that has proposed neither commits nor serves reads in this epoch again,
-//! unless no copy of the proposal can take effect any more: each was refused, or the epoch has moved on, for
-//! the proposal is a compare-and-set on the epoch. While the outcome is unknown, it proposes again and waits.
-//! No lease of an earlier primary is left either: to serve, this one had waited for its end, or had taken
-//! over by a hand-over itself.
+//! unless no copy of the proposal can take effect any more. That is so when each copy was refused, or when
+//! the epoch has moved on, because the proposal is a compare-and-set on the epoch. While the outcome is
+//! unknown, the primary proposes again and waits. No lease of an earlier primary is left either: to serve,
+//! this one had waited for its end, or had taken over by a hand-over itself.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::JoinId;
@@ -28,10 +33,13 @@ impl Primary<'_> {
             let until_us = self.env.now.mono_us.saturating_add(self.env.timing.failure_us);
             self.primary.phase = Phase::HandingOver(HandOver::Committing { until_us });
         }
+
         match self.primary.phase {
             Phase::HandingOver(HandOver::Committing { until_us }) => {
                 self.propose_once_committed(to, until_us, effects);
             }
+            // The proposal has had no answer in time. It may still take effect, so the primary may not go
+            // back.
             Phase::HandingOver(HandOver::Proposed { open, again_us }) if again_us <= self.env.now.mono_us => {
                 if Mutant::TakesSilenceForRefusal.is_on() {
                     return self.abort_hand_over(effects);
@@ -42,7 +50,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Whether a hand-over is likely to succeed: all in-sync replicas respond, and none is joining.
+    /// Whether a hand-over may begin, and is likely to succeed: the partition can commit, all in-sync
+    /// replicas respond, the successor is one of them, and no replica is joining them.
     fn may_hand_over(&self, to: JoinId) -> bool {
         let now_us = self.env.now.mono_us;
         let peers = &self.primary.peers;
@@ -54,25 +63,32 @@ impl Primary<'_> {
             && peers.in_sync().all(|peer| peer.is_responsive(now_us))
     }
 
+    /// Proposes the hand-over if the successor has every entry, and gives it up if that takes beyond
+    /// `until_us`.
     fn propose_once_committed(&mut self, to: JoinId, until_us: u64, effects: &mut Vec<Effect>) {
         let end = self.state.end().seq;
-        let has_all = self.primary.peers.find(to).is_some_and(|peer| peer.acked >= end);
-        if self.state.tail.is_empty() && has_all || Mutant::HandsOverEarly.is_on() {
+        let successor_has_all = self.primary.peers.find(to).is_some_and(|peer| peer.acked >= end);
+        let is_drained = self.state.tail.is_empty() && successor_has_all;
+
+        if is_drained || Mutant::HandsOverEarly.is_on() {
             self.propose_hand_over(to, 1, effects);
         } else if until_us <= self.env.now.mono_us {
             self.abort_hand_over(effects);
         }
     }
 
+    /// Sends one copy of the proposal. `open` counts the copies that may take effect, including this one.
     fn propose_hand_over(&mut self, to: JoinId, open: u32, effects: &mut Vec<Effect>) {
         let again_us = self.env.now.mono_us.saturating_add(self.env.timing.proposal_us);
         self.primary.phase = Phase::HandingOver(HandOver::Proposed { open, again_us });
-        // Renewed in this phase, the lease ends.
+
+        // In this phase, renewing the lease ends it. That must happen before the successor can take over.
         self.lease().renew();
         self.env.propose(Proposal::HandOver { join: to }, effects);
     }
 
-    /// One copy of the proposal will never take effect.
+    /// Records that one copy of the proposal will never take effect. After the last, the primary may serve
+    /// again.
     pub(crate) fn handle_refused_hand_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::HandingOver(HandOver::Proposed { open, .. }) = &mut self.primary.phase else { return };
         *open -= 1;
@@ -81,7 +97,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Gives up the hand-over and goes on as the primary.
+    /// Gives up the hand-over and goes on as the primary. The next attempt waits for one failure timeout.
     pub(crate) fn abort_hand_over(&mut self, effects: &mut Vec<Effect>) {
         let now_us = self.env.now.mono_us;
         let pause_us = self.env.timing.failure_us;

@@ -1,9 +1,17 @@
-//! Membership changes that a primary proposes to the control group: learners and eligible replicas (protocol
-//! rule 4) join the in-sync set (rule 2), unresponsive replicas leave it (rule 3).
+//! The changes of the in-sync set that a primary proposes to the control group.
 //!
-//! A proposal is a compare-and-set on the epoch. Its outcome is known when the epoch has moved on, or when
-//! every copy of it was refused. Until then both memberships count: commits and leases need the joining
-//! replica, and still need a replica whose removal is proposed.
+//! The *in-sync set* are the replicas that must acknowledge every entry, and so the ones that may be
+//! promoted. Unresponsive replicas leave it, so that commits go on (protocol rule 3). Two kinds of replicas
+//! join it (rule 2): *learners*, once they are filled with a copy of the partition, and *eligible* replicas,
+//! which were removed but lack nothing (rule 4). They pass these states, one replica at a time:
+//!
+//! 1. `Filled`: the replica gets every entry, but no commit waits for it.
+//! 2. `Joining`: commits wait for it too, so that it catches up with the commit point and stays there.
+//! 3. `Proposed`: it has every committed entry, and its admission is proposed.
+//!
+//! A proposal is a compare-and-set on the *epoch*, the version of the partition's configuration. Its outcome
+//! is known when the epoch has moved on, or when every copy of it was refused. Until then both memberships
+//! count: commits and leases need the joining replica, and still need a replica whose removal is proposed.
 //!
 //! Only a replica that has granted a lease is proposed, because an admitted replica may be promoted. It then
 //! waits out its own grant, which ends later than any grant of this primary to its predecessor that may still
@@ -22,9 +30,9 @@ use crate::partition::{
     },
 };
 
-/// Entries that a learner may lack when it begins to join: commits wait until it has them.
+/// The most entries that a learner may lack when it begins to join. Commits wait until it has them.
 const MAX_JOINING_LAG: u64 = 1_024;
-/// Backoff of a learner that could not join, in failure timeouts.
+/// The backoff of a learner that could not join, in failure timeouts.
 const JOIN_BACKOFF: u64 = 4;
 
 /// Proposes membership changes.
@@ -49,37 +57,47 @@ impl Membership<'_> {
         let committed = self.log.state.committed().seq;
         let end = self.log.state.end().seq;
         let is_busy = self.log.peers.is_one_joining() || matches!(self.log.phase, Phase::HandingOver(_));
+
         let peer = &mut self.log.peers.all[index];
+        let has_granted_lease = peer.lease_until_us > now_us;
         match &mut peer.state {
             PeerState::Filled { rest_until_us } => {
-                let is_responsive = peer.is_confirmed && peer.lease_until_us > now_us;
-                let may = *rest_until_us <= now_us && !is_busy && is_responsive;
-                if may && end.0.saturating_sub(peer.acked.0) <= MAX_JOINING_LAG {
+                let has_rested = *rest_until_us <= now_us;
+                let is_responsive = peer.is_confirmed && has_granted_lease;
+                let is_close = end.0.saturating_sub(peer.acked.0) <= MAX_JOINING_LAG;
+                if has_rested && !is_busy && is_responsive && is_close {
+                    // It may have all committed entries already, and can then be proposed at once.
                     peer.state = PeerState::Joining { since_us: now_us };
                     self.join(index, effects);
                 }
             }
             PeerState::Joining { since_us } => {
                 let has_all = peer.acked >= committed || Mutant::AdmitsBehind.is_on();
-                if has_all && peer.lease_until_us > now_us {
+                if has_all && has_granted_lease {
                     let again_us = now_us.saturating_add(timing.proposal_us);
                     let join = peer.replica.join;
                     peer.state = PeerState::Proposed { open: 1, again_us };
                     env.propose(Proposal::Admit { join }, effects);
+                    // From now on, the primary's lease depends on this replica too.
                     self.log.lease().renew();
                 } else if since_us.saturating_add(timing.failure_us) <= now_us {
-                    // Nothing is proposed, so commits need not wait for it.
+                    // It has held up commits for too long. Nothing is proposed yet, so they may go on without
+                    // it.
                     self.back_off(index, effects);
                 }
             }
             PeerState::Proposed { open, again_us } => {
-                if *again_us <= now_us && Mutant::TakesSilenceForRefusal.is_on() {
-                    self.back_off(index, effects);
-                } else if *again_us <= now_us {
-                    *open += 1;
-                    *again_us = now_us.saturating_add(timing.proposal_us);
-                    env.propose(Proposal::Admit { join: peer.replica.join }, effects);
+                if now_us < *again_us {
+                    return;
                 }
+                if Mutant::TakesSilenceForRefusal.is_on() {
+                    return self.back_off(index, effects);
+                }
+
+                // Silence is not a refusal: the earlier copies may still take effect.
+                *open += 1;
+                *again_us = now_us.saturating_add(timing.proposal_us);
+                env.propose(Proposal::Admit { join: peer.replica.join }, effects);
             }
             PeerState::InSync | PeerState::Filling(_) => {}
         }
@@ -91,6 +109,7 @@ impl Membership<'_> {
         let backoff_us = env.timing.failure_us.saturating_mul(JOIN_BACKOFF);
         let rest_until_us = env.now.mono_us.saturating_add(backoff_us);
         self.log.peers.all[index].state = PeerState::Filled { rest_until_us };
+
         self.log.lease().renew();
         self.log.advance(effects);
     }
@@ -102,10 +121,13 @@ impl Membership<'_> {
         let peer = &mut self.log.peers.all[index];
         let is_full =
             env.full.contains_key(&peer.replica.node) || env.full_disks.contains(&peer.replica.node);
-        // A learner that is given up discards its copy, which an unverified primary may need.
+
+        // A learner that is given up discards its copy. A primary that has restarted from its disk may need
+        // that copy, until its own is verified (rule 46).
         if matches!(peer.state, PeerState::Filling(_)) && is_full && self.log.state.is_verified {
             return give_up(peer, env, effects);
         }
+
         if peer.has_failed(env.now.mono_us, &env.timing) {
             if Mutant::RemovesAtProposal.is_on() {
                 peer.state = PeerState::Filled { rest_until_us: u64::MAX };
@@ -114,7 +136,8 @@ impl Membership<'_> {
         }
     }
 
-    /// One copy of the proposal to admit a replica will never take effect.
+    /// Records that one copy of the proposal to admit a replica will never take effect. After the last,
+    /// commits stop waiting for that replica.
     pub(crate) fn handle_refusal(&mut self, join: JoinId, effects: &mut Vec<Effect>) {
         let mut peers = self.log.peers.all.iter_mut();
         let Some(index) = peers.position(|peer| peer.replica.join == join) else { return };
@@ -127,7 +150,8 @@ impl Membership<'_> {
     }
 }
 
-/// Proposes to remove a learner that cannot go on. Its successor has another join id and starts empty.
+/// Proposes to remove a learner that cannot go on, unless that was proposed a moment ago. Its replacement
+/// gets another join id, and starts empty.
 pub(super) fn give_up(peer: &mut Peer, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
     if peer.may_report(env.now.mono_us, &env.timing) {
         env.propose(Proposal::Remove { join: peer.replica.join }, effects);

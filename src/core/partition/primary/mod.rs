@@ -1,13 +1,22 @@
-//! The primary of a partition: dispatches inputs, and leads the other replicas.
+//! The primary of a partition: the replica that orders and commits its writes, and leads the other replicas.
 //!
-//! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. [`WritePath`] takes
-//! an operation to its entry, and [`LogWriter`] appends, commits and applies that, and replies. [`Exchanges`]
-//! talks to other partitions. [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a
-//! client's request. [`Replication`] (in `send`) and [`Membership`] are the primary's side of
-//! [`replication`](super::replication).
+//! The [`Core`](super::Core) hands each input of a primary to [`Primary::handle`], which dispatches it. At
+//! the end of a *tick*, a group of inputs that the worker handles together, [`Primary::flush`] sends what the
+//! other replicas need.
 //!
-//! What touches all of them is a method of [`Primary`] itself: dispatch, the catalog's `cutover`, `takeover`
-//! and `handover` of the role, and the inputs that are `deferred` meanwhile.
+//! All state is in [`PrimaryState`]. Each concern is a short-lived struct that borrows the parts that it
+//! works on:
+//!
+//! - [`WritePath`] takes an operation to its log entry.
+//! - [`LogWriter`] appends, commits and applies that entry, and replies.
+//! - [`Exchanges`] talks to other partitions.
+//! - [`Rescoring`], [`Explaining`] and [`Expiration`] write to the log without a client's request.
+//! - [`Replication`] (in `send`) and [`Membership`] are the primary's side of
+//!   [`replication`](super::replication).
+//!
+//! The work that touches all of them is done by methods of [`Primary`] itself: dispatch, the `cutover` to
+//! another catalog version, the `takeover` and `handover` of the role, and the inputs that are `deferred`
+//! meanwhile.
 
 mod cutover;
 mod deferred;
@@ -60,19 +69,26 @@ const MAX_EXPIRY_SLEEP_US: u64 = 500_000;
 
 /// The state that only a primary has, from its promotion until it steps down.
 pub(crate) struct PrimaryState {
+    /// Whether it is taking over, serving or handing over.
     pub(crate) phase: Phase,
+    /// The other replicas, with their acknowledgements and leases.
     pub(crate) peers: Peers,
+    /// The periodic comparison of the replicas' checksums.
     pub(crate) comparison: Comparison,
+    /// The check, after a restart from disk, that no other copy has more entries.
     pub(crate) survey: Survey,
     /// Backoff: the earliest time of the next hand-over.
     pub(crate) no_hand_over_until_us: u64,
-    /// The catalog in effect once this replica serves; before, an empty one.
+    /// The catalog in effect. It is empty until this replica serves.
     pub(crate) view: Arc<View>,
     pub(crate) head: LogHead,
     pub(crate) admission: Admission,
+    /// The writes that wait before they have an entry, with their locks.
     pub(crate) operations: OperationTable,
+    /// The inputs that wait for the outcome of a hand-over.
     pub(crate) deferred: DeferredInputs,
     pub(crate) score_requests: ScoreRequests,
+    /// The queues of background work, such as missing scores and expiring rows.
     pub(crate) maintenance: Maintenance,
 }
 
@@ -86,9 +102,12 @@ impl PrimaryState {
         }
         let upto = state.end().seq;
         state.store.begin_tenure(epoch);
-        // The previous primary has released its lease, or may hold it for as long as this replica granted it.
+
+        // After a hand-over, the previous primary has released its lease. Otherwise it may hold it for as
+        // long as this replica granted it.
         let is_released = env.configuration.handed_over || Mutant::ServesBeforeLeaseEnds.is_on();
         let from_us = if is_released { 0 } else { env.granted_until_us };
+
         let mut primary = PrimaryState {
             phase: Phase::TakingOver { from_us, upto },
             peers: Peers::new(env, committed),
@@ -112,21 +131,22 @@ impl PrimaryState {
             score_requests: ScoreRequests::new(epoch),
             maintenance: Maintenance::new(state, env),
         };
+
         Primary { env, state, primary: &mut primary }.log().adopt_tail();
         primary
     }
 
-    /// Operations between admission and reply.
+    /// The number of operations between admission and reply.
     pub(crate) fn in_progress(&self) -> usize {
         self.admission.ops()
     }
 
-    /// Stored rows that lack a score they should have.
+    /// The number of stored rows that lack a score that they should have.
     pub(crate) fn unscored(&self) -> usize {
         self.maintenance.rescoring.len()
     }
 
-    /// Stored scores that wait for their reasons.
+    /// The number of stored scores that wait for their reasons, the features that explain them.
     pub(crate) fn pending_reasons(&self) -> usize {
         self.maintenance.reasons.len()
     }
@@ -141,26 +161,30 @@ impl PrimaryState {
         self.maintenance.outbox.backlog(now_us)
     }
 
-    /// When the primary needs a tick at the latest.
+    /// The time on the monotonic clock at which the primary needs an [`Input::Tick`] at the latest.
     pub(crate) fn next_deadline(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
         let now_us = env.now.mono_us;
-        let own = match self.phase {
+        let phase_due_us = match self.phase {
             Phase::Serving => self.next_due_us(env, state),
             Phase::TakingOver { .. } if !state.is_verified => Some(self.survey.due_us),
-            Phase::TakingOver { from_us, .. } => Some(from_us).filter(|from_us| *from_us > now_us),
+            // Once the previous primary's lease has ended, only messages can advance the take-over.
+            Phase::TakingOver { from_us, .. } => (from_us > now_us).then_some(from_us),
             Phase::HandingOver(hand_over) => {
                 earliest([Some(hand_over.next_us()), self.maintenance.outbox.next_due_us(&self.phase)])
             }
         };
-        earliest([own, self.peers.next_us(now_us, &env.timing), self.deferred.next_deadline_us()])
+        earliest([phase_due_us, self.peers.next_us(now_us, &env.timing), self.deferred.next_deadline_us()])
     }
 
+    /// The earliest timer of a primary that serves.
     fn next_due_us(&self, env: &ReplicaEnv, state: &ReplicaState) -> Option<u64> {
+        // Expiry times are in partition time, and are translated to the monotonic clock.
         let now = self.head.partition_time(env.now.wall);
-        let sleep_until = |at: Timestamp| {
-            let ms = u64::try_from(at.0.saturating_sub(now.0)).unwrap_or(0);
-            env.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
+        let sleep_until = |time: Timestamp| {
+            let wait_ms = u64::try_from(time.0.saturating_sub(now.0)).unwrap_or(0);
+            env.now.mono_us.saturating_add(wait_ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         };
+
         let Maintenance { rescoring, reasons, sweeps, outbox, idle_rows, .. } = &self.maintenance;
         earliest([
             self.maintenance.expiry.next().map(sleep_until),
@@ -177,7 +201,8 @@ impl PrimaryState {
     }
 }
 
-/// The earliest of some times. Every flush asks for it, and `flatten().min()` is not inlined.
+/// The earliest of some times. It is written by hand because every flush calls it, and the compiler does not
+/// inline `flatten().min()`.
 fn earliest<const N: usize>(times_us: [Option<u64>; N]) -> Option<u64> {
     let earliest_us = times_us.iter().fold(u64::MAX, |least, time| least.min(time.unwrap_or(u64::MAX)));
     (earliest_us < u64::MAX).then_some(earliest_us)
@@ -191,15 +216,20 @@ pub(crate) struct Primary<'a> {
 }
 
 impl Primary<'_> {
+    /// Handles one input.
     pub(crate) fn handle(&mut self, input: Input, effects: &mut Vec<Effect>) {
-        // Every write is followed by one of these, and a commit leaves nothing else to do.
+        // A fast path for the disk's receipt, which follows every write. It may commit entries, and that
+        // leaves nothing else to do.
         if matches!(input, Input::Written(_)) && self.is_serving() {
             return self.log().advance(effects);
         }
-        // A read appends nothing, and the worker does not flush after it.
+
+        // A context read from another partition appends nothing, and the worker does not flush after it. So
+        // it must not start any of the work below.
         if let Input::Exchange(from, message @ Exchange::Read(_)) = input {
             return self.handle_exchange(from, message, effects);
         }
+
         // A take-over waits for a moment in time; any input may be the first one after it.
         self.take_over(effects);
         if self.is_deferring() {
@@ -207,6 +237,8 @@ impl Primary<'_> {
         } else {
             self.dispatch(input, effects);
         }
+
+        // The input may have stored rows that lack scores or reasons, or freed a slot for their requests.
         if !self.primary.maintenance.rescoring.is_empty() && self.is_serving() {
             self.rescoring().request_due(effects);
         }
@@ -215,9 +247,12 @@ impl Primary<'_> {
         }
     }
 
+    /// Hands an input to the concern that it belongs to.
     fn dispatch(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.write_path().handle_request(request, effects),
+            // A ticket names the requester of a result. The result of a cancelled request has none, and is
+            // dropped.
             Input::Scored { ticket, result } => match self.primary.score_requests.redeem(ticket) {
                 Some(Requester::Operation(id)) => {
                     self.write_path().handle_score(id, ticket, result, effects);
@@ -242,23 +277,14 @@ impl Primary<'_> {
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
-            Input::Tick if self.is_serving() => {
-                self.write_path().wake_expired(effects);
-                self.expiration().expire_due(effects);
-                IncompleteRows::scan(&mut self.write_path());
-                idempotency_keys::expire_keys(&mut self.log(), effects);
-                IdleRows::sweep(&mut self.write_path(), effects);
-                idle_entities::sweep(&mut self.log(), effects);
-                self.primary.maintenance.journals.sweep();
-                self.exchanges().tend_outbox(effects);
-                self.primary.maintenance.in_flight.sweep(self.env.now.mono_us, effects);
-            }
+            Input::Tick if self.is_serving() => self.run_timers(effects),
             Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
             Input::Written(_) => self.log().advance(effects),
             Input::LogRead { learner, entries } => self.replication().handle_read(learner, &entries),
             Input::View(_) => self.cut_over(effects),
             Input::Lease { .. } => self.lease().renew(),
             Input::Refused { epoch, join } => self.handle_refusal(epoch, join, effects),
+            // The first two need a primary that serves. The core has dealt with the others.
             Input::Tick
             | Input::EvictAnswers
             | Input::Configuration(_)
@@ -268,7 +294,23 @@ impl Primary<'_> {
             | Input::FullPartitions(_)
             | Input::FullDisks(_) => {}
         }
+
         self.resume_waiting(effects);
+    }
+
+    /// Does the timed work of a primary that serves. Each step checks for itself whether it is due.
+    fn run_timers(&mut self, effects: &mut Vec<Effect>) {
+        self.write_path().wake_expired(effects);
+
+        self.expiration().expire_due(effects);
+        IncompleteRows::scan(&mut self.write_path());
+        idempotency_keys::expire_keys(&mut self.log(), effects);
+        IdleRows::sweep(&mut self.write_path(), effects);
+        idle_entities::sweep(&mut self.log(), effects);
+        self.primary.maintenance.journals.sweep();
+
+        self.exchanges().tend_outbox(effects);
+        self.primary.maintenance.in_flight.sweep(self.env.now.mono_us, effects);
     }
 
     /// Goes on with the operations and the batches that an input may have unblocked.
@@ -283,6 +325,8 @@ impl Primary<'_> {
         }
     }
 
+    /// Handles a message from the primary of another partition, or from this one: a context read, a delivery
+    /// of events, or an answer to those.
     fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {
         match message {
             Exchange::Read(read) => self.exchanges().handle_read(from, read, effects),
@@ -299,7 +343,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Takes a frame of another replica.
+    /// Handles a frame, a message from another replica of this partition.
     pub(crate) fn handle_frame(&mut self, from: JoinId, body: Body, effects: &mut Vec<Effect>) {
         match body {
             Body::Checksum { at, checksum } => {
@@ -310,14 +354,18 @@ impl Primary<'_> {
             }
             body => self.replication().handle_answer(from, body, effects),
         }
+
+        // The frame may have brought the acknowledgement or the lease that a take-over waits for.
         self.take_over(effects);
     }
 
-    /// One copy of a proposal that was made in `epoch` will never take effect.
+    /// Handles the notice that one copy of a proposal will never take effect. It was made in `epoch`, and was
+    /// about the replica `join`: either the hand-over to it, or its admission to the in-sync set.
     fn handle_refusal(&mut self, epoch: Epoch, join: JoinId, effects: &mut Vec<Effect>) {
         if epoch != self.env.configuration.epoch {
             return;
         }
+
         if self.env.configuration.successor == Some(join) {
             self.handle_refused_hand_over(effects);
         } else {
@@ -338,9 +386,13 @@ impl Primary<'_> {
         if self.primary.has_deliveries() {
             self.exchanges().fold_deliveries(effects);
         }
+
+        // The rest concerns only replicas that depend on frames. Normally all are attached to links, which
+        // replicate for many partitions together.
         if !self.primary.peers.is_one_detached() {
             return;
         }
+
         self.membership().propose_changes(effects);
         self.hand_over(effects);
         self.replication().send_due(effects);
@@ -362,7 +414,7 @@ impl Primary<'_> {
     }
 }
 
-/// The concerns, each with what it borrows.
+/// The constructors of the concerns, which borrow their parts of the state.
 impl Primary<'_> {
     pub(crate) fn log(&mut self) -> LogWriter<'_> {
         self.write_path().log

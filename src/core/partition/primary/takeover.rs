@@ -1,5 +1,11 @@
-//! Take-over: a promoted replica commits the entries that it has inherited, then serves (protocol rule 5).
-//! And its end: the primary steps down.
+//! The beginning and the end of a primary's role (protocol rule 5).
+//!
+//! A promoted replica does not serve at once. It first waits for the end of the previous primary's lease,
+//! during which that one may still serve reads. It also commits the uncommitted entries that it has
+//! inherited, because the previous primary may have committed and acknowledged them. Only then is its store
+//! up to date.
+//!
+//! A primary that steps down answers or forwards everything that still waits for it.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Configuration;
@@ -16,17 +22,23 @@ const UNKNOWN: &str =
     "the partition lost its primary before the change was committed: it is unknown whether it took effect";
 
 impl Primary<'_> {
-    /// Takes the take-over as far as it can go now. The inherited entries are replicated like any others
-    /// meanwhile.
+    /// Takes the take-over as far as it can go now, and begins to serve if it is complete. The inherited
+    /// entries are replicated like any others meanwhile.
     pub(crate) fn take_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::TakingOver { from_us, upto } = self.primary.phase else { return };
+
+        // A replica that has restarted from its disk first asks the other copies whether they have more
+        // entries (rule 46).
         if !self.state.is_verified {
             self.primary.survey.advance(self.env, self.state, effects);
         }
+
+        // The previous primary's lease may last until `from_us`.
         if !self.state.is_verified || self.env.now.mono_us < from_us {
             return;
         }
         self.log().advance(effects);
+
         // While the node's catalog is older than the log's, it does not know what it would serve (rule 9).
         let is_informed = self.env.latest.version >= self.primary.head.catalog
             || Mutant::ServesUninformed.is_on()
@@ -49,37 +61,45 @@ impl Primary<'_> {
         self.resume_deferred(effects);
     }
 
-    /// After a hand-over, requests wait until the new primary has a lease: without one it would have to
-    /// refuse them.
+    /// Whether a primary that was handed its role has a lease; always true after a failover. The requests
+    /// that wait during a hand-over must not resume without a lease, because they would be refused.
     fn has_lease_after_hand_over(&self) -> bool {
-        let until_us = self.primary.peers.lease_until_us(self.env.control_lease_us);
-        !self.env.configuration.handed_over || self.env.now.mono_us < until_us
+        if !self.env.configuration.handed_over {
+            return true;
+        }
+        self.env.now.mono_us < self.primary.peers.lease_until_us(self.env.control_lease_us)
     }
 
     /// Adopts the next configuration, in which this replica is still the primary.
     pub(crate) fn reconfigure(&mut self, effects: &mut Vec<Effect>) {
         self.primary.peers.reconfigure(self.env, self.state.committed().seq);
         self.primary.survey.reconfigure();
+
         if let Phase::HandingOver(_) = self.primary.phase {
             // A proposal from the previous epoch can no longer take effect.
             self.abort_hand_over(effects);
         }
+
+        // The lease and the commit point now depend on other replicas.
         self.lease().renew();
         self.log().advance(effects);
     }
 }
 
 impl PrimaryState {
-    /// Steps down. Unresolved requests are forwarded if the role was handed over, or else
-    /// refused. For requests whose entries are uncommitted the outcome is unknown: a session repeats them,
-    /// and the next primary knows.
+    /// Steps down, and disposes of everything that waits for a reply. `next` is the configuration in which
+    /// another replica is the primary.
     pub(crate) fn step_down(self, next: &Configuration, not_primary: Error, effects: &mut Vec<Effect>) {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
-        let successor = next.primary_node().filter(|_| is_forwarded);
-        let refuse = |origin| Effect::WorkReply(origin, Err(not_primary.clone()));
+        let successor = if is_forwarded { next.primary_node() } else { None };
+
         // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
-        effects
-            .extend(self.operations.ingestion.origins().chain(self.operations.updates.origins()).map(refuse));
+        for origin in self.operations.ingestion.origins().chain(self.operations.updates.origins()) {
+            effects.push(Effect::WorkReply(origin, Err(not_primary.clone())));
+        }
+
+        // Parked and deferred requests have no entry yet. They are forwarded if the role was handed over, and
+        // otherwise refused.
         for op in self.operations.into_client_operations() {
             for origin in op.retries {
                 let retry = Box::new(Request { origin, ..Request::clone(&op.request) });
@@ -93,18 +113,29 @@ impl PrimaryState {
                     effects.push(forward_or_refuse(request, successor, &not_primary));
                 }
                 Input::Job(JobBatch { origin, .. }) | Input::Source(origin, _) => {
-                    effects.push(refuse(origin))
+                    effects.push(Effect::WorkReply(origin, Err(not_primary.clone())));
                 }
                 _ => {}
             }
         }
-        self.maintenance.outbox.into_replies().for_each(|reply| reply.send(effects));
-        // Not `not_primary`, which says that nothing was done.
+
+        // These writes are committed, and have only waited for the delivery of their events.
+        for reply in self.maintenance.outbox.into_replies() {
+            reply.send(effects);
+        }
+
+        // The next primary may still commit the uncommitted entries. So their error is not `not_primary`,
+        // which says that nothing was done. A session repeats such a request, and the next primary knows its
+        // outcome.
         let unknown = Error::unavailable(UNKNOWN);
-        effects.extend(self.head.pending.into_replies().map(|reply| reply.fail(unknown.clone())));
+        for reply in self.head.pending.into_replies() {
+            effects.push(reply.fail(unknown.clone()));
+        }
     }
 }
 
+/// Forwards a request to the successor, if there is one. The request keeps its id, so that a retry does not
+/// execute it twice.
 fn forward_or_refuse(request: Box<Request>, successor: Option<NodeId>, not_primary: &Error) -> Effect {
     match successor {
         Some(to) if Mutant::ForwardsWithoutId.is_on() => {

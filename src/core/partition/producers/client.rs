@@ -1,4 +1,11 @@
 //! The requests of clients: admission, and the deduplication of retries (protocol rules 11 and 85).
+//!
+//! Every request of a client enters the primary at [`WritePath::handle_request`]. A write may have an id,
+//! which consists of a session and a number, or is derived from an *idempotency key* that the client has
+//! chosen. A request whose id is known is a retry, and is not executed again. It gets the answer of its first
+//! attempt, as soon as that is committed.
+//!
+//! A new request is checked against the limits of the partition, and then starts on the write path.
 
 use std::sync::Arc;
 
@@ -19,11 +26,13 @@ use crate::partition::{
     write::{WritePath, policy::Issuer},
 };
 
-/// The progress of a request that has arrived again.
+/// The state of the first attempt of a request that has arrived again.
 enum FirstAttempt {
+    /// It is parked as this operation, and has no answer yet.
     Waiting(OpId),
-    /// The answer is in an uncommitted entry.
+    /// Its answer is in this uncommitted entry.
     Appended(Seq),
+    /// Its answer is committed.
     Answered(Answer),
 }
 
@@ -38,34 +47,48 @@ impl WritePath<'_> {
         if let Err(error) = self.check_limits(&request) {
             return self.refuse(&mut request, error, effects);
         }
-        let log = &mut self.log;
-        if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
-            log.evict_idle(EvictionGoal::Session, effects);
+
+        // The first request of a session needs space in the table that keeps the answers.
+        if let Some(id) = request.id
+            && self.log.state.sessions.is_full_for(id.session)
+        {
+            self.log.evict_idle(EvictionGoal::Session, effects);
         }
         self.start(request, Issuer::Client, effects);
     }
 
-    /// A request keeps its turns if this replica does not serve, because it is sent again in a moment.
+    /// Refuses a request that is not admitted.
     #[cold]
     fn refuse(&self, request: &mut Request, error: Error, effects: &mut Vec<Effect>) {
-        let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
-        if error.class == Class::Overloaded && !request.turns.is_empty() {
-            let map = self.view.maps.get(&request.map);
-            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::UnorderedWrite)));
+        // Later rows of its batch wait for the request's ranks (rule 93). An overloaded partition gives these
+        // up, so the retry will be out of order.
+        if error.class == Class::Overloaded
+            && !request.turns.is_empty()
+            && let Some(map) = self.view.maps.get(&request.map)
+        {
+            effects.push(Effect::Incident(map.map.clone(), Incident::UnorderedWrite));
         }
+
+        // The request keeps its ranks if this replica does not serve, because it is sent again in a moment.
+        let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
         skip_turns(&mut request.turns, |_| is_resent, self.log.env, effects);
         effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
     }
 
-    /// Finds the first attempt of a retry; none if the request is new. An error if that is not known, if
-    /// another request has used its id, or if the replica does not serve.
+    /// Finds the first attempt of a retry. Returns `None` if the request is new.
+    ///
+    /// # Errors
+    /// Fails if the replica does not serve, if the first answer is no longer kept, or if another request has
+    /// used the same id.
     fn first_attempt(&mut self, request: &Request) -> Result<Option<FirstAttempt>, Error> {
         let WritePath { log, table, .. } = self;
         log.check_serving().map_err(|error| not_done(request, error))?;
+
         let Some(id) = request.id else { return Ok(None) };
         if id.number < request.acknowledged_below {
             return Err(forgotten(id.number));
         }
+
         let (first, fingerprint) = match log.state.sessions.find(id) {
             RequestStatus::New => return Ok(None),
             RequestStatus::Forgotten => return Err(forgotten(id.number)),
@@ -81,6 +104,9 @@ impl WritePath<'_> {
                 (FirstAttempt::Answered(kept.repeat(&request.op)), Some(kept.fingerprint))
             }
         };
+
+        // The fingerprint is a hash of the request, and tells a retry from another request under the same
+        // idempotency key.
         if fingerprint.is_some_and(|first| first != request.fingerprint) {
             return Err(Error::invalid("the idempotency key was used for another request on this row")
                 .hint("repeat a request unchanged, and give each new request its own key"));
@@ -90,16 +116,24 @@ impl WritePath<'_> {
 
     /// Answers a retry with the result of the first attempt, now or as soon as there is one.
     fn handle_duplicate(&mut self, request: &mut Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
-        let waiting = if let FirstAttempt::Waiting(op) = first { self.table.operation_mut(op) } else { None };
+        // A first attempt that still waits uses its own ranks. The retry gives up all others, because it
+        // sends no reads.
+        let waiting = match first {
+            FirstAttempt::Waiting(op) => self.table.operation_mut(op),
+            FirstAttempt::Appended(_) | FirstAttempt::Answered(_) => None,
+        };
         let is_needed = |turn: &_| waiting.as_ref().is_some_and(|first| first.request.turns.contains(turn));
         skip_turns(&mut request.turns, is_needed, self.log.env, effects);
+
         match first {
             FirstAttempt::Waiting(op) => {
-                let displaced =
-                    self.table.operation_mut(op).and_then(|first| first.add_retry(request.origin));
-                // A session waits only for its last attempt. With a key, each attempt is a request that
-                // somebody waits for.
-                if let Some(origin) = displaced.filter(|_| request.is_keyed()) {
+                let Some(first) = self.table.operation_mut(op) else { return };
+
+                // Only a few retries may wait, so this one may displace an older one. A session waits only
+                // for its last attempt. With an idempotency key, each attempt is a call that needs a reply.
+                if let Some(origin) = first.add_retry(request.origin)
+                    && request.is_keyed()
+                {
                     let error = Error::overloaded("too many repeats of the write wait for its first attempt");
                     effects.push(Effect::Reply { origin, answer: Err(error.hint("retry after a pause")) });
                 }
@@ -111,15 +145,20 @@ impl WritePath<'_> {
         }
     }
 
-    /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a
-    /// failover (rule 63).
+    /// Sends the answer to a committed write once its events have reached the other partitions, as the first
+    /// reply would. They may still be undelivered, for example after a failover (rule 63).
     fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
         let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
-        let version = if let PendingReply::Client(_, Ok(outcome)) = &reply { outcome.version } else { None };
-        let Some((enricher, version)) = enricher.zip(version) else { return reply.send(effects) };
-        let log = &mut self.log;
-        let until_us = log.env.now.mono_us + enricher.deadline_us;
-        log.maintenance.outbox.reply_after(Seq(version.0), reply, until_us, effects);
+        let Some(enricher) = enricher else { return reply.send(effects) };
+        let version = match &reply {
+            PendingReply::Client(_, Ok(outcome)) => outcome.version,
+            _ => None,
+        };
+        let Some(version) = version else { return reply.send(effects) };
+
+        // The version of a row is the seq of the entry that wrote it.
+        let until_us = self.log.env.now.mono_us + enricher.deadline_us;
+        self.log.maintenance.outbox.reply_after(Seq(version.0), reply, until_us, effects);
     }
 
     /// Sends the answer that an uncommitted entry holds as soon as the entry commits.
@@ -128,27 +167,37 @@ impl WritePath<'_> {
         let entry = log.state.tail.at(seq);
         let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
         let reply = PendingReply::Client(origin, answered.answer.clone());
-        let index = usize::try_from(seq.0 - log.state.committed().seq.0 - 1).ok();
-        let is_pending = index.is_some_and(|index| log.head.pending.add_retry(index, reply));
+
+        // The tail begins directly after the last committed entry.
+        let is_pending = match usize::try_from(seq.0 - log.state.committed().seq.0 - 1) {
+            Ok(index) => log.head.pending.add_retry(index, reply),
+            Err(_) => false,
+        };
         debug_assert!(is_pending, "every uncommitted entry is pending");
     }
 
+    /// Refuses a new request that the partition cannot take now.
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = &self.log;
         self.view.check_not_restoring(request.map)?;
+
+        // A node that has just started may not know the time of day yet. It still serves what needs no time.
         if log.env.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
             log.env.now.wall.known().map_err(|error| not_done(request, error))?;
         }
+
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
             log.check_disks()?;
         }
+
         if let Some(id) = request.id {
             log.state.sessions.check(id, request.acknowledged_below)?;
             if id.session.is_keyed() {
                 self.check_memory_for_key(id, request)?;
             }
         }
+
         match request.deadline_us {
             Some(deadline_us) if deadline_us <= log.env.now.mono_us => {
                 Err(Error::deadline("the request's deadline had passed when it arrived"))
@@ -157,12 +206,16 @@ impl WritePath<'_> {
         }
     }
 
-    /// Whether a request dates a row, an event or an idempotency key, or reads windows or the time (rule 55).
+    /// Whether a request needs the time of day: it dates a row, an event or an idempotency key, or it reads
+    /// windows or the time (rule 55).
     #[cold]
     fn needs_time(&self, request: &Request) -> bool {
+        if request.is_keyed() {
+            return true;
+        }
+
         let is_timed = |view: &Arc<MapView>| view.rolling.is_some() || view.map.expiry.ttl_ms.is_some();
         match &request.op {
-            _ if request.is_keyed() => true,
             Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
             Op::SetTtl { ttl } => ttl.is_some(),
             Op::Features { .. } | Op::Invoke(_) => true,
@@ -170,56 +223,73 @@ impl WritePath<'_> {
         }
     }
 
-    /// Refuses a new request with a key if a node that would have to keep its answer has reached its memory
-    /// limit, or the share of keys at this node is full.
+    /// Refuses a new request with an idempotency key if there is no memory to keep its answer.
     fn check_memory_for_key(&self, id: RequestId, request: &Request) -> Result<(), Error> {
-        let env = &self.log.env;
+        let env = self.log.env;
+        let sessions = &self.log.state.sessions;
         let acknowledged_below = request.acknowledged_below;
+
+        // Every replica keeps the answer, so none of their nodes may be at its memory limit.
+        if let Some(node) = self.log.refusing_node()
+            && !sessions.fits_when_full(id, acknowledged_below)
+        {
+            let message = format!(
+                "node {node}, which keeps partition {}, has reached its memory limit, and takes no new \
+                 idempotency key",
+                env.partition
+            );
+            return Err(Error::overloaded(message).detail(ErrorDetail::FullNode(node)).hint(
+                "retry later, remove rows in requests without a key, add a node or raise `node.memory_limit`",
+            ));
+        }
+
+        // At this node, the answers under idempotency keys also have a share of their own.
         let is_admitted = match env.keys.of(request.fingerprint.user()) {
             KeyAdmission::All => true,
             KeyAdmission::Numbered => acknowledged_below > 0,
-            KeyAdmission::Replacing => self.log.state.sessions.frees_answer(id, acknowledged_below),
+            KeyAdmission::Replacing => sessions.frees_answer(id, acknowledged_below),
             KeyAdmission::Closed => false,
         };
-        match self.log.refusing_node() {
-            Some(node) if !self.log.state.sessions.fits_when_full(id, acknowledged_below) => {
-                Err(Error::overloaded(format!(
-                    "node {node}, which keeps partition {}, has reached its memory limit, and takes no new idempotency key",
-                    self.log.env.partition
-                ))
-                .detail(ErrorDetail::FullNode(node))
-                .hint("retry later, remove rows in requests without a key, add a node or raise `node.memory_limit`"))
-            }
-            _ if !is_admitted => Err(Error::overloaded(format!(
-                "the primary of partition {} has filled its share of memory for `idempotency_keys`, and takes no new idempotency key",
-                env.partition
-            ))
-            .hint("retry when keys have expired (`partition.idempotency_window_ms`, by default 5 minutes), or raise `node.memory_limit`")),
-            _ => Ok(()),
+        if is_admitted {
+            return Ok(());
         }
+
+        let message = format!(
+            "the primary of partition {} has filled its share of memory for `idempotency_keys`, and takes no \
+             new idempotency key",
+            env.partition
+        );
+        Err(Error::overloaded(message).hint(
+            "retry when keys have expired (`partition.idempotency_window_ms`, by default 5 minutes), or \
+             raise `node.memory_limit`",
+        ))
     }
 }
 
+/// The error for a request whose answer the client has acknowledged already, so that it is no longer kept.
 fn forgotten(number: u64) -> Error {
     Error::conflict(format!("request {number} was answered before, and its answer acknowledged"))
         .hint("give every request a number of its own")
 }
 
-/// The client waits for an answer that is gone. A conflict would tell it that nothing was done.
+/// The error for a retry whose answer was evicted. Its class says that the outcome is unknown, whereas a
+/// conflict would tell the client that nothing was done.
 fn evicted(number: u64) -> Error {
     Error::deadline(format!(
-        "request {number} was answered before, or may have been: its session was idle, and its answers were evicted"
+        "request {number} was answered before, or may have been: its session was idle, and its answers were \
+         evicted"
     ))
     .hint("it may have taken effect: read the row to find out")
 }
 
-/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken
-/// effect, so it lets only a request with an id be retried; `not_primary` says that nothing was done (rule
-/// 18).
+/// Adapts the refusal of a primary that will serve in a moment, so that the request can be retried (rule 18).
+///
+/// `unavailable` may also mean that a write has taken effect, so a write without an id is not retried after
+/// it. Such a write gets `not_primary` instead, which says that nothing was done.
 #[cold]
 fn not_done(request: &Request, error: Error) -> Error {
-    match request.id {
-        None if !request.op.is_read() => Error { class: Class::NotPrimary, ..error },
-        _ => error,
+    if request.id.is_none() && !request.op.is_read() {
+        return Error { class: Class::NotPrimary, ..error };
     }
+    error
 }

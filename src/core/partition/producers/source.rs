@@ -1,15 +1,24 @@
 //! The batches of sources: admitted in order, scored in parallel, appended in order (protocol rules 69 to
 //! 71).
 //!
+//! A source connector reads *splits*, which are ordered sequences of records, such as the partitions of a
+//! topic. It sends each partition batches that cover a range of offsets of each split. The partition keeps a
+//! *watermark* for each split: the offset of the last record that it has applied. Records up to the watermark
+//! are repeats, and are skipped. A batch that begins above it shows a *gap*: the partition has lost records,
+//! and the source must read them again.
+//!
 //! A record takes the path of a client's write. While earlier records of its batch wait for their scores, it
 //! is admitted only if it can wait in line behind them. An admitted event must be committed (rule 29), so
 //! none is admitted behind a record that may still be refused.
+//!
+//! A batch stops at its first refused record, and its reply says how many were taken. The source sends the
+//! rest again.
 
 use std::{collections::VecDeque, mem};
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::enrich::Incident;
-use embergrid_types::{Error, Key, MapId, Result};
+use embergrid_types::{Error, Key, MapId, Offset, Result};
 use smallvec::{SmallVec, smallvec};
 
 use crate::partition::{
@@ -21,8 +30,9 @@ use crate::partition::{
     messages::{
         effect::Effect,
         reply::{PendingReply, WorkReply},
-        source_batch::{BatchReply, RecordCounts, RecordOp, SourceBatch, SourceRecord, SplitRange},
+        source_batch::{BatchReply, RecordCounts, RecordOp, SourceBatch, SourceRecord},
     },
+    replica::entry::Changes,
     request::{Op, Origin, Request},
     view::{
         View,
@@ -44,45 +54,79 @@ use crate::partition::{
 const MAX_BATCHES: usize = 256;
 
 impl Ingestion {
-    /// The next action of the sweep that a running batch has reached.
-    fn sweep_action(&mut self, at: usize, log: &LogWriter<'_>) -> Result<SweepAction> {
-        let run = &self.running[at];
+    /// The next action of the sweep that the running batch with this index has reached. A sweep ends a
+    /// resync, and removes the rows that the source has not put again.
+    fn sweep_action(&mut self, run_index: usize, log: &LogWriter<'_>) -> Result<SweepAction> {
+        let run = &self.running[run_index];
         let split = run.next_record().split;
         let Some(mark) = run.rules.mark(split) else { return Ok(SweepAction::Finish) };
-        if self
-            .running
-            .iter()
-            .any(|other| other.origin != run.origin && other.rules.marks_as == run.rules.marks_as)
-        {
+
+        // Another batch of the same source could put a row of an older split behind the scan, where it would
+        // survive.
+        let is_same_source = |other: &Run| other.rules.marks_as == run.rules.marks_as;
+        if self.running.iter().any(|other| other.origin != run.origin && is_same_source(other)) {
             return Err(Error::unavailable("the resync waits for earlier records of its source"));
         }
-        Ok(self.sweeps.entry(split).or_insert_with(|| Sweep::new(run.map, mark, log)).next_action(log))
+
+        let sweep = self.sweeps.entry(split).or_insert_with(|| Sweep::new(run.map, mark, log));
+        Ok(sweep.next_action(log))
     }
 
-    /// Takes the first queued batch that may begin. Batches without turns run one at a time. One with turns
-    /// does not wait for other readers: two of them could each hold a partition that the other's earlier
-    /// turns need (rule 93).
+    /// Takes the first queued batch that may begin.
+    ///
+    /// Batches normally run one at a time. But records may have *ranks*, which make their context reads wait
+    /// for earlier records in other partitions (rule 93). A batch with ranks therefore does not wait for
+    /// other readers: two of them could each occupy a partition that the other's earlier ranks need. Batches
+    /// of one split or one reader never run together.
     fn pop_runnable(&mut self) -> Option<(Origin, SourceBatch)> {
-        let at = self.queued.iter().position(|(origin, batch)| {
+        let index = self.queued.iter().position(|(origin, batch)| {
             let has_turns = has_turns(batch);
-            self.running
-                .iter()
-                .all(|run| (has_turns || run.has_turns) && run.origin != *origin && !run.shares_split(batch))
+            self.running.iter().all(|run| {
+                let may_overlap = has_turns || run.has_turns;
+                may_overlap && run.origin != *origin && !run.shares_split(batch)
+            })
         })?;
-        self.queued.remove(at)
+        self.queued.remove(index)
     }
 }
 
+/// Whether any record of a batch has ranks.
 fn has_turns(batch: &SourceBatch) -> bool {
     batch.records.iter().any(|record| !record.turns.is_empty())
 }
 
 impl Run {
+    /// A batch that begins now. `splits` and `watermarks` are those of its ranges.
+    fn new(
+        origin: Origin,
+        batch: SourceBatch,
+        splits: &[&SplitView],
+        watermarks: SmallVec<[Offset; 4]>,
+    ) -> Self {
+        // All splits belong to one source, so any of them tells its map and its rules.
+        let split = splits.first();
+        Run {
+            origin,
+            has_turns: has_turns(&batch),
+            batch,
+            map: split.map_or(MapId(0), |split| split.map),
+            rules: split.map(|split| split.rules.clone()).unwrap_or_default(),
+            watermarks,
+            next: 0,
+            waiting: VecDeque::new(),
+            is_postponed: false,
+            stop: None,
+            too_late: false,
+            counts: RecordCounts::default(),
+        }
+    }
+
     fn shares_split(&self, other: &SourceBatch) -> bool {
         self.batch.ranges.iter().any(|own| other.ranges.iter().any(|range| range.split == own.split))
             && !Mutant::RunsSplitTwice.is_on()
     }
 
+    /// Whether the partition had applied a record before this batch began.
     fn is_repeat(&self, record: &SourceRecord) -> bool {
         let mut ranges = self.batch.ranges.iter().zip(&self.watermarks);
         ranges.any(|(range, watermark)| range.split == record.split && record.offset <= *watermark)
@@ -97,6 +141,8 @@ impl Run {
             if !self.is_repeat(record) {
                 return true;
             }
+
+            // A repeat sends no context reads, so later records must not wait for its ranks.
             skip_turns(&mut self.batch.records[self.next as usize].turns, |_| false, log.env, effects);
             self.next += 1;
         }
@@ -107,23 +153,30 @@ impl Run {
         &self.batch.records[self.next as usize]
     }
 
-    /// The operation of the next record on a key.
+    /// The request for the next record, on its own key or on one that its sweep removes.
     fn request(&self, key: Key) -> (Box<Request>, Issuer) {
         let record = self.next_record();
         let op = match (&record.op, &self.rules.on_delete) {
+            // The source may be set up to change labels instead of removing the row.
             (RecordOp::Remove, OnDelete::Update(labels)) => Op::Patch(labels.clone()),
             (op, _) => op.to_op(),
         };
+
         let mut request = Request::internal(self.origin, self.map, key, op);
         request.turns.clone_from(&record.turns);
         request.precedence.batch_time_us = record.batch_time_us;
         (request, Issuer::Source(self.next))
     }
 
+    /// The reply to a batch that has ended. It is an error only if no record was taken. Otherwise the source
+    /// learns of a refusal when it sends the rest again.
     fn reply(&self) -> Result<WorkReply> {
-        if let Some(Stop::Failed(error)) = self.stop.as_ref().filter(|_| self.next == 0) {
+        if self.next == 0
+            && let Some(Stop::Failed(error)) = &self.stop
+        {
             return Err(error.clone());
         }
+
         let taken = self.batch.records.iter().take(self.next as usize);
         let repeats = taken.filter(|record| self.is_repeat(record)).count() as u32;
         Ok(WorkReply::Source(BatchReply::Taken {
@@ -136,119 +189,136 @@ impl Run {
 }
 
 impl WritePath<'_> {
-    /// Takes a batch in. [`ingest`](Self::ingest) runs it.
+    /// Accepts a batch, unless too many are under way. [`ingest`](Self::ingest) runs it.
     pub(crate) fn handle_batch(&mut self, origin: Origin, batch: SourceBatch, effects: &mut Vec<Effect>) {
-        let WritePath { log, table, .. } = self;
-        let Ingestion { running, queued, .. } = &mut table.ingestion;
-        let has_capacity = || match running.len() + queued.len() < MAX_BATCHES {
-            true => Ok(()),
-            false => Err(Error::overloaded("the partition has too many batches of sources under way")),
-        };
-        match log.check_serving().and_then(|()| has_capacity()) {
-            Ok(()) => queued.push_back((origin, batch)),
-            Err(error) => effects.push(Effect::WorkReply(origin, Err(error))),
+        let Ingestion { running, queued, .. } = &mut self.table.ingestion;
+        if let Err(error) = self.log.check_serving() {
+            effects.push(Effect::WorkReply(origin, Err(error)));
+        } else if running.len() + queued.len() >= MAX_BATCHES {
+            let error = Error::overloaded("the partition has too many batches of sources under way");
+            effects.push(Effect::WorkReply(origin, Err(error)));
+        } else {
+            queued.push_back((origin, batch));
         }
+
         self.begin_batches(effects);
     }
 
-    /// Takes the batches as far as they can go now.
+    /// Takes the batches as far as they can go now. The primary calls this after every input while a batch
+    /// runs.
     pub(crate) fn ingest(&mut self, effects: &mut Vec<Effect>) {
-        let mut at = 0;
-        while at < self.table.ingestion.running.len() {
-            self.append_scored(at, effects);
-            self.admit_records(at, effects);
-            if self.table.ingestion.running[at].waiting.is_empty() {
-                let run = self.table.ingestion.running.remove(at);
+        let mut run_index = 0;
+        while run_index < self.table.ingestion.running.len() {
+            self.append_scored(run_index, effects);
+            self.admit_records(run_index, effects);
+
+            // If no record waits even now, the batch is complete or has stopped.
+            if self.table.ingestion.running[run_index].waiting.is_empty() {
+                let run = self.table.ingestion.running.remove(run_index);
                 self.table.ingestion.has_progressed = true;
                 self.end_batch(run, effects);
                 self.begin_batches(effects);
             }
-            at = if mem::take(&mut self.table.ingestion.has_progressed) { 0 } else { at + 1 };
+
+            // Any progress may have unblocked a batch that was visited before, so the loop starts over.
+            if mem::take(&mut self.table.ingestion.has_progressed) {
+                run_index = 0;
+            } else {
+                run_index += 1;
+            }
         }
     }
 
     /// Begins the queued batches that may run, unless they are refused or have a gap.
     fn begin_batches(&mut self, effects: &mut Vec<Effect>) {
-        let WritePath { log, table, .. } = self;
-        while let Some((origin, batch)) = table.ingestion.pop_runnable() {
-            let answer = match check_batch(log, self.view, &batch) {
-                Ok(splits) => {
-                    let watermark = |(range, split): (&SplitRange, &SplitView)| {
-                        split.start.max(Positions(log).get(MapId::WATERMARKS, range.split.0))
-                    };
-                    let watermarks: SmallVec<_> =
-                        batch.ranges.iter().zip(splits.iter().copied()).map(watermark).collect();
-                    let has_gap = batch.ranges.iter().zip(&watermarks).any(|(range, at)| *at < range.after);
-                    if !has_gap || Mutant::IgnoresGaps.is_on() {
-                        let map = splits.first().map_or(MapId(0), |split| split.map);
-                        let waiting = VecDeque::new();
-                        let run = Run {
-                            origin,
-                            has_turns: has_turns(&batch),
-                            batch,
-                            map,
-                            rules: splits.first().map(|split| split.rules.clone()).unwrap_or_default(),
-                            watermarks,
-                            next: 0,
-                            waiting,
-                            is_postponed: false,
-                            stop: None,
-                            too_late: false,
-                            counts: RecordCounts::default(),
-                        };
-                        table.ingestion.running.push(run);
-                        continue;
-                    }
-                    Ok(WorkReply::Source(BatchReply::Gap))
+        while let Some((origin, batch)) = self.table.ingestion.pop_runnable() {
+            let splits = match check_batch(&self.log, self.view, &batch) {
+                Ok(splits) => splits,
+                Err(error) => {
+                    self.reject_batch(origin, Err(error), effects);
+                    continue;
                 }
-                Err(error) => Err(error),
             };
-            log.head.pending.reply_after_all(PendingReply::Work(origin, Box::new(answer)), effects);
+
+            let mut watermarks = SmallVec::<[Offset; 4]>::new();
+            for (range, split) in batch.ranges.iter().zip(&splits) {
+                let stored: Offset = Positions(&self.log).get(MapId::WATERMARKS, range.split.0);
+                watermarks.push(split.start.max(stored));
+            }
+
+            let has_gap =
+                batch.ranges.iter().zip(&watermarks).any(|(range, watermark)| *watermark < range.after);
+            if has_gap && !Mutant::IgnoresGaps.is_on() {
+                self.reject_batch(origin, Ok(WorkReply::Source(BatchReply::Gap)), effects);
+                continue;
+            }
+
+            self.table.ingestion.running.push(Run::new(origin, batch, &splits, watermarks));
         }
     }
 
-    /// Gives the records at the head of the line their turn. An event may still have to wait for a client's.
-    fn append_scored(&mut self, at: usize, effects: &mut Vec<Effect>) {
-        let mut tried = None;
-        while let Some(&id) = self.table.ingestion.running[at].waiting.front()
-            && tried.replace(id) != Some(id)
+    /// Replies to a batch that does not begin. The reply waits for the commit of the entries on
+    /// which it may rest.
+    fn reject_batch(&mut self, origin: Origin, answer: Result<WorkReply>, effects: &mut Vec<Effect>) {
+        self.log.head.pending.reply_after_all(PendingReply::Work(origin, Box::new(answer)), effects);
+    }
+
+    /// Appends the records at the head of a batch's line that have their scores, and only wait for their
+    /// predecessors.
+    fn append_scored(&mut self, run_index: usize, effects: &mut Vec<Effect>) {
+        // A record may stay at the head although it was woken: its event can still be behind a client's event
+        // of the same entity.
+        let mut last_woken = None;
+        while let Some(&id) = self.table.ingestion.running[run_index].waiting.front()
+            && last_woken != Some(id)
             && self.table.awaits_turn(id)
         {
+            last_woken = Some(id);
             self.wake(id, Wake::Turn, effects);
             self.wake_ready(effects);
         }
     }
 
-    fn admit_records(&mut self, at: usize, effects: &mut Vec<Effect>) {
+    /// Starts the next records of a batch on the write path, as far as they may follow those that wait.
+    fn admit_records(&mut self, run_index: usize, effects: &mut Vec<Effect>) {
         let mut is_checked = false;
-        while self.may_admit(&self.table.ingestion.running[at])
-            && let Some(run) = self.table.ingestion.running.get_mut(at)
-            && run.skip_repeats(&self.log, effects)
-        {
-            if !mem::replace(&mut is_checked, true)
-                && let Err(error) = check_batch(&self.log, self.view, &run.batch)
-            {
-                run.stop = Some(Stop::Failed(error));
+        while self.may_admit(&self.table.ingestion.running[run_index]) {
+            let run = &mut self.table.ingestion.running[run_index];
+            if !run.skip_repeats(&self.log, effects) {
                 return;
             }
-            if !matches!(run.next_record().op, RecordOp::Sweep) {
-                let (request, issuer) = run.request(run.next_record().key.clone());
-                (run.next, run.is_postponed) = (run.next + 1, false);
-                self.start(request, issuer, effects);
-            } else if run.waiting.is_empty() {
-                self.advance_sweep(at, effects);
+
+            // The batch may have waited since it began, and its source or the partition may have changed
+            // meanwhile. One check is enough for all records that start now.
+            if !is_checked {
+                if let Err(error) = check_batch(&self.log, self.view, &run.batch) {
+                    run.stop = Some(Stop::Failed(error));
+                    return;
+                }
+                is_checked = true;
+            }
+
+            if matches!(run.next_record().op, RecordOp::Sweep) {
+                // A sweep must see the rows of all earlier records.
+                if !run.waiting.is_empty() {
+                    return;
+                }
+                self.advance_sweep(run_index, effects);
             } else {
-                return;
+                let (request, issuer) = run.request(run.next_record().key.clone());
+                run.next += 1;
+                run.is_postponed = false;
+                self.start(request, issuer, effects);
             }
         }
     }
 
     /// Takes one action of a sweep. Its record stays the next one until the scan ends, and only then raises
     /// the watermark.
-    fn advance_sweep(&mut self, at: usize, effects: &mut Vec<Effect>) {
-        let action = self.table.ingestion.sweep_action(at, &self.log);
+    fn advance_sweep(&mut self, run_index: usize, effects: &mut Vec<Effect>) {
+        let action = self.table.ingestion.sweep_action(run_index, &self.log);
         let Ingestion { running, sweeps, .. } = &mut self.table.ingestion;
-        let run = &mut running[at];
+        let run = &mut running[run_index];
         match action {
             Ok(SweepAction::Remove(key)) => {
                 let (request, issuer) = run.request(key);
@@ -267,55 +337,81 @@ impl WritePath<'_> {
 
     /// Whether the next record may follow the last one that waits.
     fn may_admit(&self, run: &Run) -> bool {
-        let Some(last) = run.waiting.back() else { return true };
-        !run.is_postponed
-            && self.table.write(*last).is_some_and(|last| last.event.is_some() || last.map.rolling.is_none())
+        let Some(last_id) = run.waiting.back() else { return true };
+        if run.is_postponed {
+            return false;
+        }
+
+        // A record that still waits for its key has no row yet, and may turn out to be anything.
+        let Some(last) = self.table.write(*last_id) else { return false };
+
+        // The next record may become an event, which has to be committed. That is safe if the last one cannot
+        // be refused either, or if the map has no rolling features, and so admits no events.
+        last.event.is_some() || last.map.rolling.is_none()
     }
 
-    /// Gives up the turns of the records that a batch has not reached. Later records of their round go on
-    /// without them.
+    /// Gives up the ranks of the records that a batch has not reached. Later records, which other partitions
+    /// hold, then go on without them.
     fn skip_rest(&self, run: &mut Run, effects: &mut Vec<Effect>) {
-        let rest = run.batch.records.iter_mut().skip(run.next as usize);
-        for record in rest.filter(|record| !record.turns.is_empty()) {
+        for record in run.batch.records.iter_mut().skip(run.next as usize) {
+            if record.turns.is_empty() {
+                continue;
+            }
+
             skip_turns(&mut record.turns, |_| false, self.log.env, effects);
-            let map = self.view.maps.get(&run.map);
-            effects.extend(map.map(|map| Effect::Incident(map.map.clone(), Incident::UnorderedWrite)));
+            if let Some(map) = self.view.maps.get(&run.map) {
+                effects.push(Effect::Incident(map.map.clone(), Incident::UnorderedWrite));
+            }
         }
     }
 
-    /// Raises the watermarks of a complete batch to the ends of its ranges, in one entry, and replies once
-    /// that is committed.
+    /// Ends a batch, and replies once all of its entries are committed.
     fn end_batch(&mut self, mut run: Run, effects: &mut Vec<Effect>) {
         self.skip_rest(&mut run, effects);
-        let ranges = run.batch.ranges.iter().filter(|_| run.stop.is_none());
-        let changes: SmallVec<_> = ranges
-            .filter_map(|range| {
-                Some(Positions(&self.log).raise(MapId::WATERMARKS, range.split.0, &range.upto)?.0)
-            })
-            .collect();
-        let reply = PendingReply::Work(run.origin, Box::new(run.reply()));
-        if !changes.is_empty() {
-            return self
-                .log
-                .append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
+
+        // A range may end with records of other partitions. Only a complete batch proves that none of this
+        // partition's is left, and raises the watermarks to the ends of its ranges, in one entry.
+        let mut changes = Changes::new();
+        if run.stop.is_none() {
+            let positions = Positions(&self.log);
+            for range in &run.batch.ranges {
+                if let Some((change, _)) = positions.raise(MapId::WATERMARKS, range.split.0, &range.upto) {
+                    changes.push(change);
+                }
+            }
         }
-        self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
+
+        let reply = PendingReply::Work(run.origin, Box::new(run.reply()));
+        if changes.is_empty() {
+            self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
+        } else {
+            self.log.append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
+        }
     }
 }
 
-/// The splits of a batch, if its records may be written now. No error is about a record.
+/// Checks that the records of a batch may be written now, and returns its splits. None of the errors is the
+/// fault of a record, so none makes a dead letter.
 fn check_batch<'v>(
     log: &LogWriter<'_>,
     view: &'v View,
     batch: &SourceBatch,
 ) -> Result<SmallVec<[&'v SplitView; 4]>> {
     log.check_writable(view)?;
-    let open = |split: Option<&'v SplitView>| {
-        let split = split.filter(|split| split.resource_version == Some(batch.resource_version));
-        split.ok_or_else(|| {
-            let partition = log.env.partition;
-            Error::unavailable(format!("partition {partition} has another definition of the source"))
-        })
-    };
-    batch.splits(view).map(open).collect()
+
+    // Each split must be open, and the batch decoded under the same definition of the source that this
+    // partition has.
+    let mut splits = SmallVec::new();
+    for split in batch.splits(view) {
+        match split {
+            Some(split) if split.resource_version == Some(batch.resource_version) => splits.push(split),
+            _ => {
+                let partition = log.env.partition;
+                return Err(Error::unavailable(format!(
+                    "partition {partition} has another definition of the source"
+                )));
+            }
+        }
+    }
+    Ok(splits)
 }

@@ -1,4 +1,5 @@
-//! The expiry queue: the rows that expire next.
+//! The expiry queue, from which a primary learns which rows expire next (protocol rule 24). Every committed
+//! row with an expiry time is offered to it, and `upkeep::expiration` takes out the rows that are due.
 //!
 //! A queue of all rows would take more memory than small rows themselves, and a new primary would have to
 //! visit every row to build it. So each shard of a map queues only its earliest rows, about a sixteenth of
@@ -22,7 +23,7 @@ use embergrid_types::{MapId, Timestamp};
 
 use crate::store::{KeyHash, SHARDS, Writer};
 
-/// A shard queues one in so many of its rows, and up to twice as many before it trims its queue. An item
+/// A shard queues one in this many of its rows, and up to twice as many before it trims its queue. An item
 /// takes 16 bytes, so the queue costs at most two bytes for each row.
 const ROWS_PER_ITEM: usize = 16;
 /// A small shard queues this many rows, so that it is not scanned for each of them.
@@ -46,7 +47,7 @@ struct ShardQueue {
 }
 
 impl ShardQueue {
-    /// When the next row is due, or else the next scan.
+    /// The time at which the next row or the next scan is due, whichever is earlier.
     fn next(&self) -> Option<Timestamp> {
         let first = self.items.peek().map(|Reverse(due)| due.at);
         first.into_iter().chain(self.horizon).min()
@@ -76,14 +77,14 @@ impl ShardQueue {
 /// The queues of all shards of a partition that have rows with an expiry.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryQueue {
-    /// By map and index of the shard.
+    /// The queues by map and shard index.
     shards: BTreeMap<(MapId, usize), ShardQueue>,
     /// The earliest time of all shards. It is cached, because every tick asks for it.
     next: Option<Timestamp>,
 }
 
 impl ExpiryQueue {
-    /// The queue for the committed rows of a store. It visits none of them.
+    /// The queue for the committed rows of a store. It begins with the horizons alone, and visits no row.
     pub(crate) fn of(store: &Writer) -> Self {
         let mut queue = ExpiryQueue::default();
 
@@ -108,6 +109,8 @@ impl ExpiryQueue {
             return;
         }
 
+        // Rows that come in descending order of their times would all be queued, so the queue is trimmed
+        // whenever it has doubled.
         if shard.items.len() >= 2 * shard.trimmed_len.max(MIN_ITEMS) {
             let items = std::mem::take(&mut shard.items).into_vec();
             shard.keep_earliest(items, store.len(map), now);
@@ -141,10 +144,11 @@ impl ExpiryQueue {
         taken
     }
 
-    /// Scans the shard with the earliest horizon, if that has been reached. Returns the number of rows that
-    /// it has visited.
+    /// Scans the shard with the earliest horizon, and queues its next rows. Returns the number of rows that
+    /// it has visited, or `None` if no horizon has been reached.
     pub(crate) fn scan_next(&mut self, store: &Writer, now: Timestamp) -> Option<usize> {
-        let reached = self.shards.iter_mut().filter(|(_, shard)| shard.horizon.is_some_and(|at| at <= now));
+        let reached =
+            self.shards.iter_mut().filter(|(_, shard)| shard.horizon.is_some_and(|horizon| horizon <= now));
         let (&(map, index), shard) = reached.min_by_key(|(_, shard)| shard.horizon)?;
 
         let mut items = Vec::new();
@@ -160,11 +164,12 @@ impl ExpiryQueue {
         Some(visited)
     }
 
-    /// When the next row is due, or else the next scan.
+    /// The time at which the next row or the next scan is due, whichever is earlier.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.next
     }
 
+    /// Forgets the shards in which nothing expires any more, and refreshes the cached time.
     fn update_next(&mut self) {
         self.shards.retain(|_, shard| shard.next().is_some());
         self.next = self.shards.values().filter_map(ShardQueue::next).min();

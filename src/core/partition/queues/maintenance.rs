@@ -1,8 +1,9 @@
-//! Background work on stored rows: scores and reasons that are missing, rows that expire, entities that are
-//! idle, events that are not delivered.
+//! All queues of a primary's background work: scores and reasons that are missing, rows that expire, entities
+//! that are idle, and events that are not delivered.
 //!
-//! The queues follow from the rows themselves, so they are not replicated: a new primary refills them while
-//! it serves (rules 23 and 24).
+//! The log writer reports each change here as it is appended or committed. None of the queues is replicated.
+//! The work that must survive a failover follows from the stored rows, so a new primary refills the queues
+//! while it serves (protocol rules 23 and 24).
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, Timestamp};
@@ -26,18 +27,28 @@ use crate::{
     store::{Record, Writer},
 };
 
-/// The queues of rows that the primary has to come back to.
+/// The work that the primary has to come back to.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
+    /// The rows that were stored without a score, and are owed one.
     pub(crate) rescoring: RescoreQueue,
+    /// The rows that are owed the reasons for a score.
     pub(crate) reasons: ReasonsQueue,
+    /// The shards that a new primary has yet to search for rows of those two kinds.
     pub(crate) incomplete_rows: IncompleteRows,
+    /// The rows whose time to live ends next.
     pub(crate) expiry: ExpiryQueue,
+    /// The sweeps for rows that have not been accessed for `max_idle`.
     pub(crate) idle_rows: IdleRows,
+    /// The sweeps for the window states of idle entities.
     pub(crate) sweeps: Sweeps,
+    /// The new events of the window states that jobs are rebuilding.
     pub(crate) journals: Journals,
+    /// The committed events that have yet to reach other partitions.
     pub(crate) outbox: Outbox,
+    /// The events from other partitions that have yet to be acknowledged.
     pub(crate) inbox: Inbox,
+    /// The state that the context reads of other partitions have left here.
     pub(crate) in_flight: InFlight,
 }
 
@@ -56,6 +67,7 @@ impl Maintenance {
             inbox: Inbox::default(),
             in_flight: InFlight::default(),
         };
+
         for (map, definition) in &state.window_states.definitions {
             queues.sweeps.begin(*map, definition, env);
         }
@@ -72,19 +84,23 @@ impl Maintenance {
     }
 
     /// Updates the rescore queue for a change that was appended to the log. Returns the score requests that
-    /// it makes obsolete.
+    /// the change makes obsolete, which the caller has to cancel.
     pub(crate) fn note_missing_scores(&mut self, change: &Change, now_us: u64) -> Option<ScoreSet> {
         let (map, old, new) = change.row()?;
+
+        // In the usual case no row is owed a score, and the key need not be copied.
         let unscored = new.filter(|new| new.unscored());
         if unscored.is_none() && self.rescoring.is_empty() {
             return None;
         }
-        let row = (map, new.or(old).and_then(key_of)?);
+
+        let row = (map, key_of(new.or(old)?)?);
         match (change, unscored) {
-            // The row version stays, and with it the requests that are under way.
+            // A new expiry time leaves the row version as it is, so the requests in flight stay valid.
             (Change::Ttl { .. }, _) => None,
-            // So does the backoff when some of the scores come, but not when a job changes what the others
-            // are computed from.
+            // Some of the owed scores have come, and the others have failed. The row keeps its backoff, or
+            // they would be retried at once. But the score of a job may change what the others are computed
+            // from, so it queues the row afresh.
             (Change::Scored { old, .. }, Some(new)) if gains_late_scores(old, new) => None,
             (Change::Put { .. }, _)
                 if Mutant::ScoresAnotherRow.is_on() && self.rescoring.scores_mut(&row).is_some() =>
@@ -96,28 +112,31 @@ impl Maintenance {
         }
     }
 
-    /// Updates the expiry queue for a change that was applied.
+    /// Updates the expiry queue for a committed change, which has been applied to `store`.
     pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer, now: Timestamp) {
-        if let Change::Catalog(catalog) = change
-            && !catalog.dropped.is_empty()
+        if let Change::Catalog(cutover) = change
+            && !cutover.dropped.is_empty()
         {
-            self.expiry.keep_maps(|map| !catalog.drops(map));
+            self.expiry.keep_maps(|map| !cutover.drops(map));
         }
+
         if let Some((map, _, Some(new))) = change.row()
-            && let Some(at) = new.expires_at()
+            && let Some(expires_at) = new.expires_at()
         {
-            self.expiry.push(map, Due { at, hash: store.hash(new.key()) }, store, now);
+            self.expiry.push(map, Due { at: expires_at, hash: store.hash(new.key()) }, store, now);
         }
     }
 }
 
-/// Whether a row has got further scores, and none from a job.
+/// Whether a row has gained scores, and none of them from a job. A row's lineage has one entry for each
+/// binding that has scored it.
 fn gains_late_scores(old: &Record, new: &Record) -> bool {
-    let by_jobs = |record: &Record| record.lineage().filter(|from| from.job.is_some()).count();
-    new.lineage().len() > old.lineage().len() && by_jobs(new) == by_jobs(old)
+    let scored_by_jobs = |record: &Record| record.lineage().filter(|entry| entry.job.is_some()).count();
+    new.lineage().len() > old.lineage().len() && scored_by_jobs(new) == scored_by_jobs(old)
 }
 
-/// A stored record's key. Records are only made of keys.
+/// The key of a stored record. It is never `None` in practice, because records are built only from valid
+/// keys.
 fn key_of(record: &Record) -> Option<Key> {
     Key::from_packed(record.key()).ok()
 }

@@ -1,8 +1,9 @@
-//! The work that a primary has to come back to. None of it is replicated.
+//! The queues of the work that a primary has to come back to, such as missing scores and expiring rows. None
+//! of them is replicated.
 //!
-//! `maintenance` holds all queues of a primary, and each other file defines one. Appended and committed
-//! entries fill them, in [`commit`](super::commit). [`upkeep`](super::upkeep) works them off, except for the
-//! `journal`, which [`jobs`](super::jobs) read.
+//! `maintenance` holds all queues of a primary, and each other file defines one. They are filled as log
+//! entries are appended and committed, in [`commit`](super::commit). [`upkeep`](super::upkeep) does the work,
+//! except that [`jobs`](super::jobs) read the `journal`.
 
 mod entity_sweeps;
 pub(super) mod expiry_queue;

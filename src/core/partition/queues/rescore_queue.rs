@@ -1,6 +1,11 @@
-//! Rows that were stored without a score, to be scored later.
+//! The queue of the rows that were stored without a score, and are to be scored later (protocol rule 23).
 //!
-//! The mark in the row is what counts. This queue follows from the marks, and a new primary rebuilds it.
+//! A row is stored without a score if its binding is asynchronous, or if the model has missed its deadline.
+//! Such a row carries a replicated flag. This queue only mirrors those flags, so a new primary can rebuild
+//! it. `upkeep::rescoring` takes the rows that are due, and requests their scores.
+//!
+//! A queued row either waits for its due time, or has requests in flight. A failure sends it back to wait,
+//! with exponential backoff. It leaves the queue when it lacks no score any more, or is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,37 +13,47 @@ use embergrid_types::{Key, MapId, RowVersion};
 
 use crate::partition::scores::requests::{RowKey, ScoreSet};
 
-/// After a failure, the pause before the next attempt doubles from the first to the longest.
+/// The pause after the first failure to score a row, in microseconds. It doubles with each further failure.
 const FIRST_BACKOFF_US: u64 = 1_000_000;
+/// The longest pause between two attempts, in microseconds.
 const MAX_BACKOFF_US: u64 = 64_000_000;
 
 /// One row that lacks scores.
 #[derive(Debug)]
 struct Item {
+    /// The version of the row that is to be scored.
     row_version: RowVersion,
-    /// In-flight score requests, if any. Boxed, because few of a long backlog have them.
+    /// In-flight score requests, if any. They are boxed, because few rows of a long backlog have them.
     scores: Option<Box<ScoreSet>>,
+    /// The number of attempts that have failed.
     failures: u32,
+    /// The time of the next attempt, on the monotonic clock.
     due_us: u64,
-    /// Whether a live write has stored it, and this is the first attempt to score it.
+    /// Whether a live write has stored the row, and this is the first attempt to score it. Only then may
+    /// monitoring sample the row, which must not count twice.
     is_live: bool,
 }
 
-/// The rows of one map: a slow model does not hold up the rows of other maps.
+/// An index of the queued rows of one map. Each map has its own, so that a slow model does not hold up the
+/// rows of other maps.
 #[derive(Debug, Default)]
 struct Schedule {
-    /// The rows without a request in flight, by the time at which to make one.
+    /// The rows without a request in flight, sorted by their due time.
     due: BTreeSet<(u64, Key)>,
+    /// The number of rows with requests in flight.
     in_progress: usize,
 }
 
-/// A queue by due time, with a limit on the rows of each map that are being scored at one time. Every request
-/// gets a result, however late, so none is repeated while it is in flight.
+/// A queue by due time, with a limit on the rows of each map that are being scored at once.
+///
+/// Every request gets a result, however late, so none times out or is repeated while it is in flight.
 #[derive(Debug)]
 pub(crate) struct RescoreQueue {
     items: BTreeMap<RowKey, Item>,
-    /// Only for the maps with items.
+    /// Has only the maps with items. [`insert`](Self::insert) and [`take`](Self::take) keep it in step with
+    /// `items`.
     schedules: BTreeMap<MapId, Schedule>,
+    /// The most rows of one map that may have requests in flight.
     max_in_progress: usize,
 }
 
@@ -63,9 +78,9 @@ impl RescoreQueue {
     /// Adds a row that lacks scores, or replaces an earlier version of it. Returns the requests for the
     /// earlier version, which are obsolete.
     pub(crate) fn enqueue(&mut self, row: RowKey, row_version: RowVersion, now_us: u64) -> Option<ScoreSet> {
-        let before = self.remove(&row);
+        let obsolete = self.remove(&row);
         self.insert(row, Item { row_version, scores: None, failures: 0, due_us: now_us, is_live: false });
-        before
+        obsolete
     }
 
     /// Notes that a live write has stored a queued row.
@@ -92,14 +107,20 @@ impl RescoreQueue {
         self.take(row)?.scores.map(|scores| *scores)
     }
 
-    /// The next row whose scores are due to be requested, unless too many are in progress.
+    /// The next row whose scores are due to be requested. It stays the next one until the caller reports it
+    /// as [`requested`](Self::requested), or removes it.
     pub(crate) fn next(&self, now_us: u64) -> Option<(RowKey, RowVersion)> {
-        let (_, map, key) = self.first().filter(|(due_us, ..)| *due_us <= now_us)?;
+        let (due_us, map, key) = self.first()?;
+        if due_us > now_us {
+            return None;
+        }
+
         let row = (map, key.clone());
-        self.items.get(&row).map(|item| (row, item.row_version))
+        let row_version = self.items.get(&row)?.row_version;
+        Some((row, row_version))
     }
 
-    /// When [`RescoreQueue::next`] has a row at the latest.
+    /// The earliest time at which [`RescoreQueue::next`] has a row.
     pub(crate) fn next_due_us(&self) -> Option<u64> {
         if self.schedules.is_empty() {
             return None;
@@ -107,9 +128,15 @@ impl RescoreQueue {
         self.first().map(|(due_us, ..)| due_us)
     }
 
+    /// The waiting row with the earliest due time, among the maps that are below their limit.
     fn first(&self) -> Option<(u64, MapId, &Key)> {
-        let open = self.schedules.iter().filter(|(_, schedule)| schedule.in_progress < self.max_in_progress);
-        open.filter_map(|(map, schedule)| schedule.due.first().map(|(due_us, key)| (*due_us, *map, key)))
+        self.schedules
+            .iter()
+            .filter(|(_, schedule)| schedule.in_progress < self.max_in_progress)
+            .filter_map(|(map, schedule)| {
+                let (due_us, key) = schedule.due.first()?;
+                Some((*due_us, *map, key))
+            })
             .min()
     }
 
@@ -123,45 +150,57 @@ impl RescoreQueue {
         self.items.get_mut(row)?.scores.as_deref_mut()
     }
 
-    /// Notes that all requests of a row have been answered, and returns the version that they were for. The
-    /// row stays until [`RescoreQueue::remove`]; if some scores failed, they are requested again after a
-    /// backoff.
+    /// Notes that all requests of a row have been answered, and returns the row version that they were for.
+    /// Returns `None` if the row had no requests in flight.
+    ///
+    /// The row stays queued until [`RescoreQueue::remove`], and is due again after a backoff. So the scores
+    /// that have `failed` are requested again.
     pub(crate) fn answered(&mut self, row: &RowKey, failed: bool, now_us: u64) -> Option<RowVersion> {
         self.update(row, |item| {
             item.scores.take()?;
-            item.due_us =
-                now_us.saturating_add((FIRST_BACKOFF_US << item.failures.min(32)).min(MAX_BACKOFF_US));
-            item.failures += u32::from(failed);
             item.is_live = false;
+
+            let backoff_us = (FIRST_BACKOFF_US << item.failures.min(32)).min(MAX_BACKOFF_US);
+            item.due_us = now_us.saturating_add(backoff_us);
+            if failed {
+                item.failures += 1;
+            }
             Some(item.row_version)
         })?
     }
 
-    /// Adapts the queue to another catalog: rows of dropped maps are removed, and scores of maps whose
-    /// bindings or models have changed are requested again. Returns the requests that are obsolete.
+    /// Adapts the queue to another version of the catalog, and returns the requests that are obsolete.
+    ///
+    /// The rows of dropped maps are removed. Those of maps whose bindings or models have changed are due at
+    /// once, to be scored by the new ones.
     pub(crate) fn invalidate(
         &mut self,
         now_us: u64,
         is_kept: impl Fn(MapId) -> bool,
         is_changed: impl Fn(MapId) -> bool,
     ) -> Vec<ScoreSet> {
-        let affected = self.items.keys().filter(|(map, _)| !is_kept(*map) || is_changed(*map));
-        let affected: Vec<RowKey> = affected.cloned().collect();
+        let affected: Vec<RowKey> =
+            self.items.keys().filter(|(map, _)| !is_kept(*map) || is_changed(*map)).cloned().collect();
+
         let mut obsolete = Vec::new();
         for row in affected {
             if is_kept(row.0) {
                 self.update(&row, |item| {
-                    item.is_live &= item.scores.is_none();
-                    obsolete.extend(item.scores.take().map(|scores| *scores));
+                    if let Some(scores) = item.scores.take() {
+                        obsolete.push(*scores);
+                        item.is_live = false;
+                    }
                     item.due_us = now_us;
                 });
-            } else {
-                obsolete.extend(self.remove(&row));
+            } else if let Some(scores) = self.remove(&row) {
+                obsolete.push(scores);
             }
         }
         obsolete
     }
 
+    /// Changes the item of a row, and moves it to its new place in the schedule. Returns `None` if the row is
+    /// not queued.
     fn update<T>(&mut self, row: &RowKey, change: impl FnOnce(&mut Item) -> T) -> Option<T> {
         let mut item = self.take(row)?;
         let result = change(&mut item);
@@ -169,21 +208,27 @@ impl RescoreQueue {
         Some(result)
     }
 
+    /// Adds the item of a row that is not queued.
     fn insert(&mut self, row: RowKey, item: Item) {
-        let schedule = self.schedules.entry(row.0).or_default();
-        match item.scores {
-            Some(_) => schedule.in_progress += 1,
-            None => drop(schedule.due.insert((item.due_us, row.1.clone()))),
+        let (map, key) = &row;
+        let schedule = self.schedules.entry(*map).or_default();
+        if item.scores.is_some() {
+            schedule.in_progress += 1;
+        } else {
+            schedule.due.insert((item.due_us, key.clone()));
         }
         self.items.insert(row, item);
     }
 
+    /// Removes the item of a row, and the schedule of its map if it was the last one there.
     fn take(&mut self, row: &RowKey) -> Option<Item> {
         let ((map, key), item) = self.items.remove_entry(row)?;
+
         let schedule = self.schedules.get_mut(&map)?;
-        match item.scores {
-            Some(_) => schedule.in_progress -= 1,
-            None => drop(schedule.due.remove(&(item.due_us, key))),
+        if item.scores.is_some() {
+            schedule.in_progress -= 1;
+        } else {
+            schedule.due.remove(&(item.due_us, key));
         }
         if schedule.in_progress == 0 && schedule.due.is_empty() {
             self.schedules.remove(&map);
@@ -207,9 +252,11 @@ mod tests {
         queue.enqueue(row(2), RowVersion(5), 11);
         assert_eq!(queue.next(9), None);
         assert_eq!(queue.next(10), Some((row(1), RowVersion(4))));
+
         queue.requested(&row(1), ScoreSet::default());
         assert_eq!(queue.next(11), None, "one is in progress, and that is the limit");
         assert_eq!(queue.next_due_us(), None);
+
         queue.remove(&row(1));
         assert_eq!(queue.next(11), Some((row(2), RowVersion(5))));
         assert_eq!(queue.next_due_us(), Some(11));

@@ -1,10 +1,17 @@
-//! The creation of an event, which orders admissions and links a latest row to its event (protocol rules 101
-//! and 104).
+//! The values of `__created`, the hidden column that records when the row of an event was first written.
+//!
+//! The column has two uses. It sorts events in the order in which they were admitted. And it links an event
+//! to its *latest row*, the copy of an entity's newest event in a latest map: that row *shows* the event
+//! whose `__created` equals its own version (protocol rule 101).
+//!
+//! Normally the value is the version of the row's first write. The restore of a single map gives all rows new
+//! versions, so the old values could collide with those of later writes. It therefore shifts them below zero,
+//! which keeps their order, and records the link to the latest row in the lowest bit (rule 104).
 
 use embergrid_types::{RowVersion, Seq};
 
-/// The version of restored latest rows: that of the first entry of a log. That is a cut-over, so no written
-/// row has it.
+/// The version of restored latest rows. No written row has it, because the first entry of every log is a
+/// change of the catalog.
 pub(crate) const RESTORED: RowVersion = RowVersion(1);
 
 /// The value of a row's column `__created`.
@@ -12,7 +19,7 @@ pub(crate) const RESTORED: RowVersion = RowVersion(1);
 pub(crate) enum Creation {
     /// The version of the row's first write.
     Written(RowVersion),
-    /// The row is from the restore of one map, so no version of this log can name it.
+    /// The row comes from the restore of one map, so its first write is not in this log.
     Restored {
         /// The row's place in the order of admission; negative.
         rank: i64,
@@ -22,6 +29,7 @@ pub(crate) enum Creation {
 }
 
 impl Creation {
+    /// The inverse of [`Creation::encode`].
     pub(crate) fn decode(stored: i64) -> Self {
         match u64::try_from(stored) {
             Ok(version) => Creation::Written(RowVersion(version)),
@@ -37,7 +45,7 @@ impl Creation {
         }
     }
 
-    /// Whether the entity's latest row, which has this version, shows the event.
+    /// Whether the entity's latest row, which has the version `latest`, shows this event.
     pub(crate) fn is_shown_by(self, latest: RowVersion) -> bool {
         match self {
             Creation::Written(version) => latest == version,
@@ -45,13 +53,17 @@ impl Creation {
         }
     }
 
-    /// The creation after the restore of a backup whose versions are at most `last`, and in which the
-    /// entity's latest row has the version `latest`.
+    /// The value that this one becomes in a restore.
+    ///
+    /// `last` is the highest version in the backup. `latest` is the version of the entity's latest row in the
+    /// backup, if it has one.
     pub(crate) fn restored(self, last: Seq, latest: Option<RowVersion>) -> Self {
         let rank = match self {
             Creation::Written(version) => version.0.cast_signed(),
             Creation::Restored { rank, .. } => rank,
         };
+
+        // Ranks from an earlier restore are shifted too, so they stay below those of the rows written since.
         Creation::Restored {
             rank: rank.saturating_sub_unsigned(last.0.saturating_add(1)),
             is_shown: latest.is_some_and(|latest| self.is_shown_by(latest)),

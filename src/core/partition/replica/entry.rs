@@ -1,4 +1,12 @@
-//! Log entries.
+//! The entries of a partition's log.
+//!
+//! Every change of a partition is an [`Entry`], including expiry, changes of the catalog and the end of a
+//! session. The primary makes the entry, and every replica applies all of its [`Change`]s once it is
+//! committed. A change of a row holds the whole row before and after, so subscribers can be served from the
+//! log alone.
+//!
+//! An entry also carries the answer to the request that caused it. So a later primary can answer a retry
+//! without executing the request again.
 
 use std::sync::Arc;
 
@@ -18,13 +26,14 @@ use crate::{
     store::Record,
 };
 
-/// One entry of the partition's log. It holds results and no operations to compute (rule 8), so every replica
-/// applies it alike.
+/// One entry of the partition's log. It holds results, not operations to execute, so every replica applies it
+/// alike (rule 8).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
     /// Its position in the log.
     pub position: Position,
-    /// Partition time: never below that of the entry before, except at a reset (rule 56).
+    /// Partition time, the clock that entries carry. It is never below that of the entry before, unless an
+    /// operator has reset it (rule 56).
     pub time: Timestamp,
     /// The catalog version in effect after it.
     pub view: CatalogVersion,
@@ -34,7 +43,8 @@ pub struct Entry {
     pub changes: Changes,
 }
 
-/// The changes of an entry. A row with its event or its watermark needs no allocation.
+/// The changes of an entry. Two fit inline, so a row together with its event or its source's watermark needs
+/// no allocation.
 pub type Changes = SmallVec<[Change; 2]>;
 
 /// A request and its answer. Every replica keeps them for retries.
@@ -42,11 +52,12 @@ pub type Changes = SmallVec<[Change; 2]>;
 pub struct Answered {
     /// The request.
     pub id: RequestId,
-    /// The session's watermark when it sent the request: answers below are dropped.
+    /// The session had received the answers to all its requests below this number, so those can be dropped.
     pub acknowledged_below: u64,
-    /// The fingerprint of the request.
+    /// For a request with an idempotency key, the user and a hash that tell a retry from another request with
+    /// that key.
     pub fingerprint: Fingerprint,
-    /// The map of a request with an idempotency key. Its answer is dropped with it.
+    /// The map of a request with an idempotency key. The kept answer is dropped when that map is.
     pub map: Option<MapId>,
     /// The answer.
     pub answer: Answer,
@@ -65,7 +76,7 @@ pub struct EvictedSession {
 /// The result of a request. Refusals are rare, and boxed to keep the type small.
 pub type Answer = Result<Outcome, Box<Error>>;
 
-/// One change.
+/// One change that an entry makes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     /// A row is written.
@@ -86,7 +97,8 @@ pub enum Change {
         /// The row after.
         new: Record,
     },
-    /// The lifetime of a row changes: its expiry, or its source's mark. Its version stays.
+    /// The lifetime of a row changes: its expiry, or the source tag by which a resync decides whether to
+    /// remove it. Its version stays.
     Ttl {
         /// The map.
         map: MapId,
@@ -116,13 +128,14 @@ pub enum Change {
         /// The row before.
         old: Record,
     },
-    /// The cut-over to a version of the catalog (rule 9).
+    /// The cut-over: another version of the catalog takes effect in this partition (rule 9).
     Catalog(Arc<Cutover>),
     /// The answers that are kept for these sessions are evicted (rule 11).
     EvictSessions(Box<[EvictedSession]>),
     /// A session has ended.
     EndSession(SessionId),
-    /// The window states of a map get series, or their series become ready (rule 34).
+    /// The window states of a map, the summaries behind its rolling features, get a new definition: series
+    /// are added, or become ready (rule 34).
     Define {
         /// The map.
         map: MapId,
@@ -138,7 +151,7 @@ pub enum Change {
     },
     /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
     ExpireKeys(Timestamp),
-    /// The events of an outbox are delivered up to a version, and are dropped (rule 63).
+    /// The oldest events of an outbox have been delivered to their partitions, and are dropped (rule 63).
     Trim {
         /// The outbox.
         outbox: MapId,
@@ -150,7 +163,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The row that changes: its map, the row before and the row after.
+    /// The map, the row before and the row after. `None` if this is not the change of a single row.
     pub fn row(&self) -> Option<(MapId, Option<&Record>, Option<&Record>)> {
         match self {
             Change::Put { map, old, new } => Some((*map, old.as_ref(), Some(new))),
@@ -170,7 +183,7 @@ impl Change {
         }
     }
 
-    /// The cause of a removal that nobody has asked for.
+    /// The cause, if the grid has removed a row by itself.
     pub fn cause(&self) -> Option<RemovalCause> {
         match self {
             Change::Expire { .. } => Some(RemovalCause::Expired),
@@ -179,7 +192,7 @@ impl Change {
         }
     }
 
-    /// The bytes that it takes beside its own, without rows.
+    /// The approximate size of its data other than rows, in bytes.
     fn extra_size(&self) -> usize {
         match self {
             Change::Catalog(catalog) => catalog.size(),
@@ -188,25 +201,42 @@ impl Change {
             _ => 0,
         }
     }
+
+    /// The approximate number of bytes by which it grows a row or a window state; zero if it shrinks one.
+    fn growth(&self) -> usize {
+        match self {
+            Change::Window { change: WindowChange::Drop(_) | WindowChange::Erase(_), .. } => 0,
+            Change::Window { change, .. } => change.record().size(),
+            _ => match self.row() {
+                Some((_, old, new)) => row_size(new).saturating_sub(row_size(old)),
+                None => 0,
+            },
+        }
+    }
+}
+
+fn row_size(row: Option<&Record>) -> usize {
+    row.map_or(0, Record::size)
 }
 
 impl Entry {
     /// The rows before and after its first change.
     pub(crate) fn first_rows(&self) -> (Option<&Record>, Option<&Record>) {
-        self.changes.first().and_then(Change::row).map_or((None, None), |(_, old, new)| (old, new))
+        match self.changes.first().and_then(Change::row) {
+            Some((_, old, new)) => (old, new),
+            None => (None, None),
+        }
     }
 
-    /// About how many bytes it adds to rows, window states and the answers of idempotency keys. What it frees
-    /// is not subtracted.
+    /// The approximate number of bytes that it adds to rows, window states and the answers of idempotency
+    /// keys. Memory that it frees is not subtracted.
     pub fn added_bytes(&self) -> usize {
-        let size = |row: Option<&Record>| row.map_or(0, Record::size);
-        let added = |change: &Change| match change {
-            Change::Window { change: WindowChange::Drop(_) | WindowChange::Erase(_), .. } => 0,
-            Change::Window { change, .. } => change.record().size(),
-            _ => change.row().map_or(0, |(_, old, new)| size(new).saturating_sub(size(old))),
+        let change_bytes: usize = self.changes.iter().map(Change::growth).sum();
+        let key_bytes = match &self.answered {
+            Some(answered) if answered.id.session.is_keyed() => sessions::keyed_bytes_of(answered),
+            _ => 0,
         };
-        let keyed = self.answered.as_ref().filter(|answered| answered.id.session.is_keyed());
-        self.changes.iter().map(added).sum::<usize>() + keyed.map_or(0, sessions::keyed_bytes_of)
+        change_bytes + key_bytes
     }
 
     /// The bytes of the delivered events that it removes from outboxes.
@@ -219,15 +249,17 @@ impl Entry {
         self.changes.iter().map(trimmed).sum()
     }
 
-    /// About how many bytes it takes on the wire.
+    /// Its approximate size on the wire, in bytes.
     pub fn payload(&self) -> usize {
         let rows = self.changes.iter().filter_map(Change::row);
-        let rows = rows.flat_map(|(_, old, new)| [old, new]).flatten().map(Record::size).sum::<usize>();
-        let answer = self.answered.as_ref().map_or(0, |answered| match &answered.answer {
-            Ok(outcome) => outcome.size(),
-            Err(error) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
-        });
-        let extra = self.changes.iter().map(Change::extra_size).sum::<usize>();
-        size_of::<Entry>() + rows + answer + extra
+        let row_bytes: usize = rows.map(|(_, old, new)| row_size(old) + row_size(new)).sum();
+        let answer_bytes = match self.answered.as_ref().map(|answered| &answered.answer) {
+            Some(Ok(outcome)) => outcome.size(),
+            Some(Err(error)) => error.message.len() + error.hint.as_ref().map_or(0, |hint| hint.len()),
+            None => 0,
+        };
+        let extra_bytes: usize = self.changes.iter().map(Change::extra_size).sum();
+
+        size_of::<Entry>() + row_bytes + answer_bytes + extra_bytes
     }
 }

@@ -1,8 +1,11 @@
-//! The positions that make update jobs update each row exactly once (protocol rule 83).
+//! The progress of an update job in one partition (protocol rule 83).
 //!
-//! A job visits the keys of a partition in scan order, which all replicas share. Its *position* is the last
-//! key that it has visited. That is a row of the hidden table `MapId::JOB_POSITIONS`, and changes in the
-//! entry that changes the visited row.
+//! An update such as `count = count + 1` must reach each row exactly once, even if the job repeats a batch
+//! after a failover. So the job visits the keys of a partition in scan order, which is the same on all
+//! replicas, and its *position* is the last key that it has visited. The primary skips all keys up to there.
+//!
+//! The position is a row of the hidden table `MapId::JOB_POSITIONS`. It changes in the same entry as the
+//! visited row, so the two commit together or not at all.
 
 use embergrid_catalog::JobTally;
 use embergrid_types::{JobId, Key, MapId, Result, codec};
@@ -23,13 +26,16 @@ pub struct JobPosition {
 }
 
 impl JobPosition {
-    /// The committed position of an unfinished job. Fails as [`Reader::read`] does.
+    /// Reads the committed position of an unfinished job. Fails as [`Reader::read`] does.
     pub fn read(reader: &Reader, job: JobId, now_us: impl FnOnce() -> u64) -> Result<Self> {
-        Ok(Self::of(reader.read(MapId::JOB_POSITIONS, key_of(job.0.into()).packed(), now_us)?.as_ref()))
+        let key = key_of(job.0.into());
+        let row = reader.read(MapId::JOB_POSITIONS, key.packed(), now_us)?;
+        Ok(Self::of(row.as_ref()))
     }
 }
 
 impl Monotonic for JobPosition {
+    /// The later position is the one that has counted more rows.
     fn is_above(&self, other: &Self) -> bool {
         self.tally.done + self.tally.refused > other.tally.done + other.tally.refused
     }

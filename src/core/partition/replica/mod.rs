@@ -1,8 +1,12 @@
 //! The state that a replica has in any role: rows, log, sessions, and their copy on disk.
 //!
-//! `state` applies committed entries (`entry`) to the store, the `sessions` and the `window_states`. Entries
-//! wait in the `tail` until they commit, and are retained in the `log` afterwards, as `packed` bytes.
-//! `persistence` requests the writes to disk. Nothing here knows the replica's role, or sends a message.
+//! Every change of a partition is an `entry` of its log. An entry waits in the `tail` until it commits. Then
+//! `state` applies it to the store, the `sessions` and the `window_states`, and the `log` retains it for a
+//! while as `packed` bytes. `persistence` requests the writes to disk, and `snapshot` defines the parts in
+//! which the whole state is saved or copied. `positions`, `job_position` and `creation` define values that
+//! are stored with the rows.
+//!
+//! Nothing here knows the replica's role, or sends a message.
 
 pub(super) mod creation;
 pub(super) mod entry;

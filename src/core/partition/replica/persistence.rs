@@ -1,6 +1,18 @@
 //! The disk writes that a replica requests, and their progress (protocol rules 37 and 38).
+//!
+//! On disk, a partition is a log of entries, which starts from an empty state or has a snapshot. A replica
+//! does no I/O itself. It queues [`DiskWrite`]s in its [`Persistence`], the node's storage carries them out
+//! in order, and a [`Receipt`] comes back for those that ask for one. An entry may be acknowledged, or
+//! counted towards a commit, only when a receipt has shown that the log has it.
+//!
+//! A receipt can be out of date when it arrives. For example, entry 7 is written, a new primary replaces it
+//! by another entry 7, and only then the receipt for the first one returns. So a receipt names the number of
+//! truncations that preceded it, and is ignored if there has been another since.
+//!
+//! The files do not always match the state in memory, above all while a learner (a new replica) receives its
+//! copy. [`Mode`] says how the two are related.
 
-use std::{mem, sync::Arc};
+use std::sync::Arc;
 
 use embergrid_types::{CatalogVersion, JoinId, Position, Seq};
 use smallvec::SmallVec;
@@ -10,7 +22,7 @@ use super::{entry::Entry, packed::PackedEntry, snapshot::Snapshot};
 /// A write to the node's storage. Those of one partition are carried out in order.
 #[derive(Debug)]
 pub enum DiskWrite {
-    /// The replica begins at this position, empty. What the disk had of the partition is void.
+    /// Begin an empty replica at this position. All that the disk has of the partition becomes void.
     Begin(Position),
     /// Append an entry to the log. It replaces one at the same seq, and all after that.
     Entry {
@@ -19,14 +31,15 @@ pub enum DiskWrite {
         /// The commit point.
         committed: Seq,
     },
-    /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last
-    /// entries were committed.
+    /// Record a commit point that no entry has carried. Without it, a copy on disk could not prove that its
+    /// last entries were committed.
     Committed(Seq),
-    /// The replica has applied this purge: renew a snapshot that has not.
+    /// The replica has applied this purge: replace a snapshot from before it, which may hold erased data.
     Purged(CatalogVersion),
-    /// Hand back the receipt once the log has everything before, as the node's durability asks.
+    /// Hand back the receipt once the log has all earlier writes, as safely as the node's durability mode
+    /// requires.
     Confirm(Receipt),
-    /// Hand back the receipt once everything before is synced.
+    /// Hand back the receipt once all earlier writes are synced.
     Sync(Receipt),
     /// Start a new log, which counts once it is followed by a [`DiskWrite::Save`].
     Anchor,
@@ -41,63 +54,72 @@ pub enum DiskWrite {
     Discard,
 }
 
-/// Says that a [`DiskWrite`] is done.
+/// The confirmation that a [`DiskWrite`] is done. The storage hands it back unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     owner: JoinId,
     done: Done,
 }
 
+/// The progress that a receipt confirms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Done {
+    /// The log has the entries up to `seq`, as they were after this number of truncations.
     Logged { truncations: u64, seq: Seq },
+    /// The save with this number is done. A *save* is a snapshot, a sync, or a page of shipped entries.
     Saved { number: u64 },
 }
 
-/// The relation between the replica's state and its files on disk.
+/// The relation between the replica's state in memory and its files on disk.
+///
+/// A learner that gets a full copy passes through `Partial`, `Shipping`, `Copying` and `Logging`. In
+/// `Shipping` and `Copying`, `is_whole` says that the log begins with the generation's first entry, and so
+/// reproduces the rows without a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// The node keeps no rows on disk.
     Volatile,
     /// The state is an unfinished copy, of no use by itself. Nothing is logged.
     Partial,
-    /// The state is of no use, and the log gets the primary's older entries. A whole log begins with the
-    /// generation's first entry.
+    /// The state is of no use yet. The primary *ships* its older entries, which go to the log alone.
     Shipping { is_whole: bool },
     /// The state is an unfinished copy. Every entry is logged, after those that were shipped.
     Copying { is_whole: bool },
     /// The state is consistent, but comes from damaged files. Nothing is logged until they are replaced.
     Detached,
-    /// Every entry is logged.
+    /// The normal mode: every entry is logged.
     Logging,
-    /// The same, but the log counts only once the snapshot that begins the generation is saved.
+    /// Every entry is logged, but the log counts only once the snapshot that it builds on is saved. That
+    /// holds the rows which a new generation inherits, or replaces damaged files.
     Inheriting,
 }
 
-/// The writes that are due, and the progress of those under way.
+/// The queued disk writes of a replica, and the progress of those in flight.
 #[derive(Debug)]
 pub(crate) struct Persistence {
     pub(crate) mode: Mode,
-    /// The join id under which the state was made. It tells its receipts from those of a state that it has
-    /// replaced.
+    /// The join id of the replica that created this state. Receipts for an earlier state of the partition on
+    /// this node have another owner, and are ignored.
     owner: JoinId,
-    /// The number of truncations. Each voids the receipts for entries.
+    /// The number of times that the log was truncated or replaced. Each voids the outstanding receipts for
+    /// entries.
     truncations: u64,
     /// The log has the entries up to here.
     logged: Seq,
     /// The last commit point that was logged.
     committed: Seq,
-    /// The numbers of the last save that was asked for, and of the last that is done.
+    /// The number of the last save that was requested.
     asked: u64,
+    /// The number of the last save that is done.
     saved: u64,
-    /// Most ticks have one entry for a partition.
+    /// The queued writes. Most of the time there is at most one, which needs no allocation.
     due: SmallVec<[DiskWrite; 1]>,
-    /// The last entry among them.
+    /// The last queued entry for which no receipt has been requested yet.
     unconfirmed: Option<Seq>,
 }
 
 impl Persistence {
-    /// For a state of which the disk has everything up to `logged`.
+    /// Starts from a disk that has everything up to the entry `logged`.
     pub(crate) fn new(mode: Mode, owner: JoinId, logged: Seq) -> Self {
         Persistence {
             mode,
@@ -112,11 +134,12 @@ impl Persistence {
         }
     }
 
+    /// Whether new entries are written to the log.
     pub(crate) fn is_logging(&self) -> bool {
         matches!(self.mode, Mode::Logging | Mode::Inheriting | Mode::Copying { .. })
     }
 
-    /// Has a snapshot saved at the end of the log.
+    /// Queues a snapshot of the state at the end of the log.
     pub(crate) fn save(&mut self, snapshot: Snapshot) {
         let receipt = self.next_save();
         self.push(DiskWrite::Save { snapshot: Box::new(snapshot), receipt });
@@ -126,17 +149,19 @@ impl Persistence {
         self.mode != Mode::Volatile
     }
 
-    /// Whether the log belongs to a fill that is under way, and the state does not match it yet.
+    /// Whether the log belongs to a learner's unfinished copy, so that the state does not match it yet.
     pub(crate) fn is_filling(&self) -> bool {
         matches!(self.mode, Mode::Shipping { .. } | Mode::Copying { .. })
     }
 
-    /// Whether the state is that of some log position, and outlives its replica.
+    /// Whether the node has a disk, and the state is complete as of some log position. Only such a state is
+    /// worth keeping when its replica is removed.
     pub(crate) fn is_consistent(&self) -> bool {
         matches!(self.mode, Mode::Detached | Mode::Logging | Mode::Inheriting)
     }
 
-    /// The last entry up to `end` that may be acknowledged.
+    /// The last entry up to `end` that may be acknowledged. A replica that does not log new entries has
+    /// nothing to wait for.
     pub(crate) fn logged(&self, end: Seq) -> Seq {
         match self.mode {
             Mode::Volatile | Mode::Partial | Mode::Shipping { .. } | Mode::Detached => end,
@@ -149,18 +174,22 @@ impl Persistence {
         self.due.push(write);
     }
 
-    /// Logs an entry, which is packed only if there is a log.
+    /// Queues an entry for the log, with the present commit point. If nothing is logged, the entry is not
+    /// even packed.
     #[inline]
     pub(crate) fn append(&mut self, entry: impl Into<PackedEntry>, committed: Seq) {
-        if self.is_logging() {
-            let entry = entry.into();
-            let seq = entry.position().seq;
-            (self.unconfirmed, self.committed) = (Some(seq), committed.min(seq));
-            self.push(DiskWrite::Entry { entry, committed });
+        if !self.is_logging() {
+            return;
         }
+
+        let entry = entry.into();
+        let seq = entry.position().seq;
+        self.unconfirmed = Some(seq);
+        self.committed = committed.min(seq);
+        self.push(DiskWrite::Entry { entry, committed });
     }
 
-    /// Logs the commit point, unless an entry has. Called once a heartbeat.
+    /// Logs the commit point, unless an entry has carried it already. It is called with every heartbeat.
     pub(crate) fn note_committed(&mut self, committed: Seq) {
         if self.is_logging() && self.committed < committed {
             self.committed = committed;
@@ -168,13 +197,14 @@ impl Persistence {
         }
     }
 
-    /// The entries from `seq` on are dropped for another one.
+    /// Notes that the entries from `seq` on are dropped. Nothing is written: the next entry at `seq` replaces
+    /// them on disk.
     pub(crate) fn truncate(&mut self, seq: Seq) {
         self.truncations += 1;
         self.logged = self.logged.min(Seq(seq.0.saturating_sub(1)));
     }
 
-    /// The state is given up.
+    /// Gives up the state, and has its files removed.
     pub(crate) fn discard(&mut self) {
         if self.is_consistent() || self.is_filling() {
             self.mode = Mode::Partial;
@@ -182,32 +212,45 @@ impl Persistence {
         }
     }
 
-    /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position
-    /// before a whole log.
+    /// Gives up the state, and begins a new log for the entries after `after`, which the primary is about to
+    /// ship. If that will be the whole log of the generation, `start` is the position before it.
     pub(crate) fn begin_shipment(&mut self, start: Option<Position>, after: Seq) {
         self.discard();
-        self.truncations += 1;
-        (self.mode, self.logged, self.unconfirmed) =
-            (Mode::Shipping { is_whole: start.is_some() }, after, None);
-        self.push(start.map_or(DiskWrite::Anchor, DiskWrite::Begin));
+        self.restart_log(Mode::Shipping { is_whole: start.is_some() }, after);
+
+        match start {
+            Some(start) => self.push(DiskWrite::Begin(start)),
+            None => self.push(DiskWrite::Anchor),
+        }
     }
 
-    /// The last entry that was shipped, until the copy begins.
+    /// Switches to a new log that begins after the entry `after`, and voids the receipts for the old one.
+    fn restart_log(&mut self, mode: Mode, after: Seq) {
+        self.truncations += 1;
+        self.mode = mode;
+        self.logged = after;
+        self.unconfirmed = None;
+    }
+
+    /// The last entry that was shipped. `None` unless the shipping is under way.
     pub(crate) fn shipped(&self) -> Option<Seq> {
         matches!(self.mode, Mode::Shipping { .. }).then_some(self.logged)
     }
 
-    /// Logs committed entries that follow those that were shipped. It counts as a save.
+    /// Logs a page of committed entries that follow those shipped so far. The page counts as a save, so
+    /// [`Persistence::is_saving`] tells when the disk has it.
     pub(crate) fn append_shipped(&mut self, entries: Vec<Arc<Entry>>) {
         for entry in entries {
             self.logged = entry.position.seq;
             self.push(DiskWrite::Entry { entry: (&*entry).into(), committed: self.logged });
         }
+
         let receipt = self.next_save();
         self.push(DiskWrite::Confirm(receipt));
     }
 
-    /// A copy begins after the entry `at`. The log goes on if it was shipped up to there.
+    /// Prepares for a copy of the state as of the entry `at`. The log is kept if it was shipped up to exactly
+    /// that entry, and discarded otherwise.
     pub(crate) fn begin_copy(&mut self, at: Seq) {
         match self.mode {
             Mode::Shipping { is_whole } if self.logged == at => self.mode = Mode::Copying { is_whole },
@@ -215,7 +258,7 @@ impl Persistence {
         }
     }
 
-    /// Has the log synced.
+    /// Queues a sync of the log, which counts as a save.
     pub(crate) fn sync(&mut self) {
         let receipt = self.next_save();
         self.push(DiskWrite::Sync(receipt));
@@ -230,8 +273,8 @@ impl Persistence {
         committed: Seq,
         mode: Mode,
     ) {
-        self.truncations += 1;
-        (self.mode, self.logged, self.unconfirmed) = (mode, committed, None);
+        self.restart_log(mode, committed);
+
         self.push(DiskWrite::Anchor);
         for entry in entries {
             self.logged = entry.position.seq;
@@ -240,11 +283,13 @@ impl Persistence {
         self.save(snapshot);
     }
 
+    /// Counts another save as requested, and returns its receipt.
     fn next_save(&mut self) -> Receipt {
         self.asked += 1;
         Receipt { owner: self.owner, done: Done::Saved { number: self.asked } }
     }
 
+    /// Whether a save was requested and is not done yet.
     pub(crate) fn is_saving(&self) -> bool {
         self.saved < self.asked
     }
@@ -253,23 +298,32 @@ impl Persistence {
         !self.due.is_empty()
     }
 
+    /// Passes the queued writes to `write`, in order.
     pub(crate) fn take_writes(&mut self, mut write: impl FnMut(DiskWrite)) {
-        self.due.drain(..).for_each(&mut write);
-        if let Some(seq) = mem::take(&mut self.unconfirmed) {
+        for queued in self.due.drain(..) {
+            write(queued);
+        }
+
+        // One receipt covers all entries that were handed out.
+        if let Some(seq) = self.unconfirmed.take() {
             let done = Done::Logged { truncations: self.truncations, seq };
             write(DiskWrite::Confirm(Receipt { owner: self.owner, done }));
         }
     }
 
+    /// Records the progress that a receipt confirms, unless the receipt is out of date.
     pub(crate) fn confirm(&mut self, receipt: Receipt) {
-        match receipt.done {
-            _ if receipt.owner != self.owner => {}
-            Done::Logged { truncations, seq } if truncations == self.truncations => {
-                self.logged = self.logged.max(seq)
+        if receipt.owner == self.owner {
+            match receipt.done {
+                Done::Logged { truncations, seq } if truncations == self.truncations => {
+                    self.logged = self.logged.max(seq)
+                }
+                Done::Logged { .. } => {}
+                Done::Saved { number } => self.saved = self.saved.max(number),
             }
-            Done::Logged { .. } => {}
-            Done::Saved { number } => self.saved = self.saved.max(number),
         }
+
+        // The snapshot that the log builds on is saved, so the log counts from now on.
         if self.mode == Mode::Inheriting && !self.is_saving() {
             self.mode = Mode::Logging;
         }

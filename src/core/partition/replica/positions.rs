@@ -1,18 +1,28 @@
-//! Positions: monotonic values that commit with the rows that they count (protocol rules 64, 69 and 83).
+//! Positions: values that only rise, and that record how much of some input a partition has applied.
 //!
-//! Each is a row of a hidden table, under the id of its split, job or source partition. So it is replicated,
-//! logged, copied and checksummed with the rows.
+//! Input that may arrive twice is made idempotent by a position. There is one for each split of a source
+//! (protocol rule 70), for each update job (rule 83), and for each partition that delivers events to this one
+//! (rule 64). Input at or below the position is skipped.
+//!
+//! Each position is a row of a hidden table, under the id of its split, job or partition, and changes in the
+//! same entry as the data that it counts. So it is replicated, logged, copied and checksummed with the rows.
 
 use embergrid_types::{Key, KeyRef};
 
 use crate::store::Record;
 
-/// The value of a position. The default is that of a position without a row.
+/// The value of a position. The default value stands for a position that has no row yet.
 pub(crate) trait Monotonic: Default {
+    /// Whether this position is strictly later than `other`.
     fn is_above(&self, other: &Self) -> bool;
+
+    /// The value of the position's row.
     fn pack(&self) -> impl AsRef<[u8]>;
+
+    /// The inverse of [`Monotonic::pack`]. Returns `None` for malformed bytes.
     fn unpack(packed: &[u8]) -> Option<Self>;
 
+    /// The position that a row stores, or the default if the row is absent or malformed.
     fn of(row: Option<&Record>) -> Self {
         row.and_then(|row| Self::unpack(row.value())).unwrap_or_default()
     }
@@ -40,5 +50,8 @@ pub(crate) fn key_of(id: u64) -> Key {
 
 /// The inverse of [`key_of`].
 pub(crate) fn id_of(row: &Record) -> Option<u64> {
-    if let KeyRef::I64(id) = KeyRef::from_packed(row.key()).ok()? { Some(id.cast_unsigned()) } else { None }
+    match KeyRef::from_packed(row.key()) {
+        Ok(KeyRef::I64(id)) => Some(id.cast_unsigned()),
+        _ => None,
+    }
 }

@@ -1,5 +1,11 @@
-//! The state of a replica, cut into parts. A fill sends them to a learner one by one, and a snapshot on disk
-//! holds all of them as of one moment.
+//! The state of a replica, cut into parts for copying.
+//!
+//! The parts serve two purposes. In a *fill*, the primary sends them one by one to a learner, a new replica,
+//! while writes go on. A snapshot on disk holds all of them as of one moment.
+//!
+//! A full copy is `Begin`, `Rows`, `Ended`, `Sessions`, `Log` and `Check`, in this order. A learner with a
+//! disk gets `Shipped` parts before these, instead of `Log`. A learner that only has to catch up gets
+//! `Resume` and `Check`.
 
 use std::sync::Arc;
 
@@ -16,22 +22,22 @@ pub struct Snapshot {
     pub parts: Vec<Part>,
     /// The uncommitted entries after it.
     pub tail: Vec<Arc<Entry>>,
-    /// The last purge that the state has applied.
+    /// The catalog version of the last purge that the state has applied.
     pub purged: CatalogVersion,
 }
 
 /// One part of a fill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Part {
-    /// Begins the fill: the learner drops its state, and entries after `at` follow.
+    /// Begins the copy: the learner drops its state, and follows the log after `at`.
     Begin {
-        /// The pinned entry.
+        /// The *pinned* entry: the last one that the primary had committed when the copy began.
         at: Position,
-        /// Partition time as of it.
+        /// Partition time as of that entry.
         time: Timestamp,
-        /// The catalog as of it, with all maps.
+        /// The catalog as of that entry, with all maps.
         catalog: Arc<Cutover>,
-        /// The definitions of window states as of it.
+        /// The definitions of window states as of that entry.
         definitions: Definitions,
     },
     /// Rows of one map, or the records of one of its hidden tables.
@@ -59,7 +65,8 @@ pub enum Part {
         /// The checksum over all rows.
         checksum: u64,
     },
-    /// Instead of a copy: the learner keeps its state, and the entries after it follow (rule 40).
+    /// Begins a fill without a copy: the learner keeps its state, and gets the entries that it has missed
+    /// (rule 40).
     Resume {
         /// The last entry that the learner has committed.
         at: Position,
@@ -74,14 +81,14 @@ pub enum Part {
 }
 
 impl Part {
-    /// The part that pins the last committed entry.
+    /// The part that begins a copy at the last committed entry.
     pub(crate) fn begin(state: &ReplicaState) -> Part {
         let catalog = Arc::new(state.catalog());
         let definitions = state.window_states.definitions.clone();
         Part::Begin { at: state.committed(), time: state.time, catalog, definitions }
     }
 
-    /// About how many bytes its rows and entries take.
+    /// The approximate size of its rows and entries, in bytes.
     pub fn payload(&self) -> usize {
         match self {
             Part::Log { entries, .. } | Part::Shipped { entries, .. } => {

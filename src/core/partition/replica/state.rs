@@ -1,9 +1,20 @@
-//! The replicated state: rows, log and session records. Every replica has it, whatever its role.
+//! The replicated state of a partition, and the application of committed entries to it.
+//!
+//! Every replica has a [`ReplicaState`], whatever its role. The primary appends entries to a log, and all
+//! replicas apply them in the same order once they are committed, so all pass through the same states:
+//!
+//! ```text
+//! ... dropped | log: committed and applied | tail: uncommitted |
+//!                                          ^ committed()       ^ end()
+//! ```
+//!
+//! An uncommitted entry changes nothing but the tail, because a failover may still replace it. The roles
+//! decide when an entry is committed; this file only knows its effects on rows, window states and sessions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_catalog::Purge;
-use embergrid_types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
+use embergrid_types::{CatalogVersion, JoinId, MapId, Position, Seq, SessionId, Timestamp};
 
 use super::{
     entry::{Answered, Change, Entry},
@@ -19,19 +30,24 @@ use crate::{
     store::Writer,
 };
 
-/// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
+/// One replica's copy of the partition. The store, the log and the sessions are as of the last committed
+/// entry.
 pub(crate) struct ReplicaState {
+    /// The committed rows.
     pub(crate) store: Writer,
     /// The committed entries that are still kept.
     pub(crate) log: Log,
     /// The uncommitted entries after them.
     pub(crate) tail: Tail,
+    /// The answers that are kept for the retries of clients.
     pub(crate) sessions: Sessions,
+    /// Applies events to the summaries behind rolling features. The summaries themselves are in the store.
     pub(crate) window_states: WindowStates,
-    /// Partition time as of the last committed entry.
+    /// Partition time, the clock that entries carry, as of the last committed entry.
     pub(crate) time: Timestamp,
-    /// The purges that it has applied (rule 96).
+    /// The purges that it has applied. A purge deletes what was logged before an erasure (rule 96).
     pub(crate) purge: Arc<Purge>,
+    /// The disk writes that are queued or in flight.
     pub(crate) persistence: Persistence,
     /// False from a start from disk until other copies have shown that it lacks no committed entry (rule 46).
     pub(crate) is_verified: bool,
@@ -53,8 +69,8 @@ impl ReplicaState {
         }
     }
 
-    /// Clears the state before a copy is received: entries after `at` will follow, and the state up to there
-    /// will be copied.
+    /// Clears the state before a learner receives a copy. The copy brings the state up to the entry `at`, and
+    /// the entries after that arrive through the log.
     pub(crate) fn reset(
         &mut self,
         at: Position,
@@ -64,10 +80,12 @@ impl ReplicaState {
         limits: &Limits,
     ) {
         self.persistence.begin_copy(at.seq);
+
         self.store.clear();
         self.store.create_indexed(&catalog.indexed);
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.window_states = WindowStates::awaiting_copy(definitions, &mut self.store);
+
         self.log = Log::new(at, time, catalog.version, limits);
         self.tail = Tail::default();
         self.sessions.reset(limits);
@@ -75,7 +93,8 @@ impl ReplicaState {
         self.time = time;
     }
 
-    /// The cut-over that takes an empty replica to the catalog as of the last committed entry.
+    /// The change of the catalog that takes an empty replica to the maps of this one, as of the last
+    /// committed entry.
     pub(crate) fn catalog(&self) -> Cutover {
         let created = self.store.maps().collect();
         let indexed = self.store.maps().filter(|map| self.store.is_indexed(*map)).collect();
@@ -103,21 +122,25 @@ impl ReplicaState {
         if seq > self.log.last().seq { self.tail.position_at(seq) } else { self.log.position_at(seq) }
     }
 
-    /// The entries after `seq`, committed or not; none if the log no longer has all of them.
+    /// The entries after `seq`, committed or not. Returns `None` if the log no longer has all of them.
     pub(crate) fn after(&self, seq: Seq) -> Option<impl Iterator<Item = Arc<Entry>>> {
         let committed = self.log.after_seq(seq.min(self.log.last().seq))?;
         Some(committed.chain(self.tail.after(seq).cloned().map(Arc::new)))
     }
 
-    /// A session is over, and this replica cannot append an entry that says so. A later primary does, if the
-    /// session has left anything: a record, or maybe an uncommitted entry.
+    /// Remembers that a session is over, while this replica cannot append an entry that says so. It appends
+    /// that entry if it becomes a serving primary.
+    ///
+    /// That is needed only if the session has left something here: a record, or possibly an uncommitted
+    /// entry.
     pub(crate) fn leave_session(&mut self, session: SessionId) {
         if self.sessions.knows(session) || !self.tail.is_empty() {
             self.sessions.leave(session);
         }
     }
 
-    /// Adds older entries to the retained log, except those that were purged on their way here.
+    /// Adds older entries, which follow `floor`, to the front of the retained log. Those that a purge has
+    /// overtaken on their way here are dropped again.
     pub(crate) fn prepend_log(&mut self, floor: Position, entries: &[Arc<Entry>]) {
         self.log.prepend(floor, entries, &self.store);
         self.log.purge(self.purge.enforced(), &self.store);
@@ -131,22 +154,29 @@ impl ReplicaState {
         }
     }
 
-    /// Applies a committed entry, which follows the last one. [`ReplicaState::publish_and_trim`] completes
-    /// that.
+    /// Applies a committed entry, which must follow the last one. Call [`ReplicaState::publish_and_trim`]
+    /// afterwards.
     ///
-    /// The entry loses the row that its first put replaces, so that the store can overwrite that in place.
-    /// `admitted` is the fold that the primary has computed for its event.
+    /// If the first change is a put, it loses its old row. `admitted` is the new window state that the
+    /// primary may have computed when it admitted the entry's event.
     pub(crate) fn apply(&mut self, entry: &mut Entry, admitted: Option<&mut Fold>) {
         debug_assert_eq!(entry.position.seq.0, self.log.last().seq.0 + 1, "entries are applied in order");
         self.log.push(entry);
+
+        // The log has the old row now. Releasing the entry's reference to it lets the store overwrite it in
+        // place.
         if let Some(Change::Put { old, .. }) = entry.changes.first_mut() {
             *old = None;
         }
+
         self.apply_rows(entry, admitted);
         self.apply_answer(entry.answered.as_ref(), entry.time);
     }
 
-    /// Applies an entry from a link, which may lack the row that it replaces. None if it is malformed.
+    /// Applies a committed entry in the form in which a link has brought it. Returns `None` if it is
+    /// malformed.
+    ///
+    /// The primary may have left out the row that a put replaces. It is then taken from this replica's store.
     #[inline]
     pub(crate) fn apply_packed(&mut self, packed: &PackedEntry) -> Option<()> {
         let ReplicaState { store, log, .. } = self;
@@ -155,6 +185,8 @@ impl ReplicaState {
             self.apply(&mut entry, None);
             return Some(());
         };
+
+        // The fast path for the put of one short row: its bytes go straight into the log and the store.
         log.push_put(&put);
         store.put_ref(put.map, store.hash(put.row.key()), put.row, |old| {
             if put.replaces {
@@ -165,39 +197,49 @@ impl ReplicaState {
         Some(())
     }
 
-    /// The uncommitted entries, each with the row that it will replace. They end before one that is
-    /// malformed.
+    /// All uncommitted entries, unpacked and complete with the rows that they replace. The result ends before
+    /// the first malformed entry.
     pub(crate) fn uncommitted(&self) -> Vec<Entry> {
         let mut entries: Vec<Entry> = self.tail.iter().cloned().collect();
+
+        // A packed put may lack the row that it replaces, and that row need not be in the store yet: if two
+        // uncommitted entries put the same key, the second replaces the row of the first. So `written` has
+        // the latest row that `entries[..indexed]` write under each key.
         let mut written = BTreeMap::new();
-        let mut seen = 0;
+        let mut indexed = 0;
         for packed in &self.tail.packed {
-            let rows = entries[seen..].iter().flat_map(|entry| &entry.changes).filter_map(Change::row);
-            written.extend(rows.filter_map(|(map, _, new)| Some(((map, new?.key().to_vec()), new?.clone()))));
-            seen = entries.len();
-            let latest = |map, key: &[u8]| {
-                written
-                    .get(&(map, key.to_vec()))
-                    .cloned()
-                    .or_else(|| self.store.find(map, self.store.hash(key), key))
+            for change in entries[indexed..].iter().flat_map(|entry| &entry.changes) {
+                if let Some((map, _, Some(new))) = change.row() {
+                    written.insert((map, new.key().to_vec()), new.clone());
+                }
+            }
+            indexed = entries.len();
+
+            let latest_row = |map: MapId, key: &[u8]| {
+                let uncommitted = written.get(&(map, key.to_vec())).cloned();
+                uncommitted.or_else(|| self.store.find(map, self.store.hash(key), key))
             };
-            let Some(entry) = packed.view().unpack_over(latest) else { break };
+            let Some(entry) = packed.view().unpack_over(latest_row) else { break };
             entries.push(entry);
         }
         entries
     }
 
+    /// Removes the data that a purge covers from the kept answers and the retained log, and tells the disk.
     #[cold]
     fn apply_purge(&mut self, purge: &Arc<Purge>) {
         self.purge = purge.clone();
         self.sessions.purge(purge, &self.store);
         self.log.purge(purge.enforced(), &self.store);
+
         if self.persistence.is_logging() {
             self.persistence.push(DiskWrite::Purged(purge.enforced()));
         }
     }
 
+    /// Keeps the answer of the entry that was just applied, if it has one, and adopts the entry's time.
     fn apply_answer(&mut self, answered: Option<&Answered>, time: Timestamp) {
+        // Partition time goes back only when an operator resets it.
         if time < self.time {
             self.sessions.reset_time(time);
         }
@@ -207,6 +249,7 @@ impl ReplicaState {
         self.time = time;
     }
 
+    /// Applies the changes of an entry in two passes: first those of rows, then all others.
     fn apply_rows(&mut self, entry: &Entry, mut admitted: Option<&mut Fold>) {
         for change in &entry.changes {
             match change {
@@ -229,6 +272,7 @@ impl ReplicaState {
                 | Change::Window { .. } => {}
             }
         }
+
         for change in &entry.changes {
             match change {
                 Change::Catalog(catalog) => {

@@ -1,4 +1,10 @@
-//! The uncommitted end of the log.
+//! The tail: the entries at the end of a replica's log that are not known to be committed.
+//!
+//! Entries are pushed at the back as they are appended, and popped from the front as they commit. After a
+//! failover, the new primary may have other entries at the same seqs, and the tail is truncated.
+//!
+//! Entries that a backup receives over a link, the shared stream between two workers, stay packed until they
+//! are applied. They form a second queue, behind the unpacked ones.
 
 use std::collections::VecDeque;
 
@@ -7,13 +13,13 @@ use embergrid_types::{Position, Seq};
 use super::{entry::Entry, packed::PackedEntry};
 use crate::store::prefetch_range;
 
-/// Entries that have a seq and are not committed, without gaps. Every replica has them; only the primary
-/// knows which replies wait for them.
+/// The uncommitted entries, with consecutive seqs. Every replica has them; only the primary knows which
+/// replies wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
-    /// At a backup, the entries after those, as a link has brought them. Only [`Tail::is_empty`] and
-    /// [`Tail::end`] count them.
+    /// At a backup, the later entries that a link has brought. Only [`Tail::is_empty`] and [`Tail::end`]
+    /// count them; the other accessors see `entries` alone.
     pub(crate) packed: VecDeque<PackedEntry>,
 }
 
@@ -27,11 +33,15 @@ impl Tail {
         prefetch_front(&self.packed);
     }
 
-    /// The position of the last entry.
+    /// The position of the last entry, packed or not.
     pub(crate) fn end(&self) -> Option<Position> {
-        self.packed.back().map(PackedEntry::position).or_else(|| Some(self.last()?.position))
+        match self.packed.back() {
+            Some(packed) => Some(packed.position()),
+            None => self.last().map(|entry| entry.position),
+        }
     }
 
+    /// The last unpacked entry.
     pub(crate) fn last(&self) -> Option<&Entry> {
         self.entries.back()
     }
@@ -58,9 +68,11 @@ impl Tail {
         }
     }
 
+    /// The entry at `seq`, if it is here and unpacked.
     pub(crate) fn at(&self, seq: Seq) -> Option<&Entry> {
         let first = self.entries.front()?.position.seq;
-        self.entries.get(usize::try_from(seq.0.checked_sub(first.0)?).ok()?)
+        let index = seq.0.checked_sub(first.0)?;
+        self.entries.get(usize::try_from(index).ok()?)
     }
 
     pub(crate) fn position_at(&self, seq: Seq) -> Option<Position> {
@@ -75,8 +87,10 @@ impl Tail {
     }
 }
 
-/// Appends to a queue that is mostly empty. That starts again at its first slot, the one most likely to be in
-/// the cache.
+/// Appends to a queue that is empty most of the time.
+///
+/// A ring buffer would move on through all of its slots, each of them a cache miss. Clearing an empty queue
+/// takes it back to its first slot, which is the most likely to be in the cache.
 #[inline]
 pub(crate) fn push_back<T>(queue: &mut VecDeque<T>, item: T) {
     if queue.is_empty() {

@@ -1,7 +1,17 @@
-//! The replicated state of rolling features: the window state of each entity (protocol rules 34 and 35).
+//! The replicated state of rolling features (protocol rules 34 and 35).
+//!
+//! A rolling feature aggregates the earlier events of an *entity*, such as the payments of a card. Each
+//! entity has a *window state*, a summary of its events with one *series* for each aggregated value. Adding
+//! an event to it is called *folding*.
+//!
+//! A log entry carries only the event, and every replica folds it into its own copy of the window state. All
+//! get the same result, because the fold is deterministic, and its [`Definition`] also comes from the log.
 //!
 //! Window states are records in a table beside their map's ([`MapId::window_states`]), so they are copied,
-//! compared and counted as rows are. The version of such a record is the seq of the last entry in it.
+//! compared and counted as rows are. The version of such a record is the seq of the last entry that was
+//! folded into it. A learner relies on that, because it receives its copy of the window states and new
+//! entries at the same time. It holds the entries' changes back until the copy is complete, and then skips
+//! those that the copied state already has.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,8 +28,8 @@ use crate::store::{Parts, Record, Writer};
 pub struct Definition {
     /// The series.
     pub layout: Arc<Layout>,
-    /// So many series have all events. The others were added later and await their backfill: their features
-    /// are null.
+    /// The number of leading series that have all events. The others were added later and await their
+    /// backfill, so their features are null.
     pub ready: usize,
 }
 
@@ -39,12 +49,13 @@ pub enum WindowChange {
     Drop(Record),
     /// The window state is replaced by this one from a backup or a rebuild.
     Restore(Record),
-    /// The values whose origins have one of these packed tags are erased (rule 95).
+    /// The values that came from erased entities are erased. The record holds the packed provenance tags of
+    /// those entities (rule 95).
     Erase(Record),
 }
 
 impl WindowChange {
-    /// The entity, and what it gets.
+    /// The change's record: its key is the entity, and its value the data of the change.
     pub fn record(&self) -> &Record {
         let (WindowChange::Event(record)
         | WindowChange::Events(record)
@@ -55,7 +66,7 @@ impl WindowChange {
         record
     }
 
-    /// The window state after the change.
+    /// Computes the packed window state after the change. An empty result means that the state is dropped.
     pub(crate) fn apply(&self, definition: &Definition, window_state: WindowState<'_>) -> Vec<u8> {
         let Definition { layout, ready } = definition;
         match self {
@@ -73,12 +84,17 @@ impl WindowChange {
     }
 }
 
-/// A change with the window state that it applies to. Its result is computed at most once.
+/// A change together with the window state that it applies to. Its result is computed at most once.
+///
+/// The primary keeps one for each change that it has admitted, so that later writes can read the result
+/// before it commits. The commit then reuses that result if it can.
 #[derive(Debug)]
 pub(crate) struct Fold {
+    /// The window state before the change, if the entity has one.
     pub(crate) before: Option<Record>,
     pub(crate) change: WindowChange,
     pub(crate) definition: Arc<Definition>,
+    /// The packed window state after the change, once it has been computed.
     pub(crate) after: Option<Vec<u8>>,
 }
 
@@ -100,29 +116,33 @@ impl Fold {
         change: &WindowChange,
         definition: &Arc<Definition>,
     ) -> Option<Vec<u8>> {
-        let is_same_state = || {
-            self.before.as_ref() == before
-                || window_state_in(self.before.as_ref()).0 == window_state_in(before).0
-        };
-        self.after.take_if(|_| {
-            Arc::ptr_eq(&self.definition, definition) && self.change == *change && is_same_state()
-        })
+        let is_reusable = self.after.is_some()
+            && Arc::ptr_eq(&self.definition, definition)
+            && self.change == *change
+            && self.starts_from(before);
+        if is_reusable { self.after.take() } else { None }
+    }
+
+    /// Whether the fold starts from this window state. Only the values of the records matter, not their
+    /// versions or expiry times.
+    fn starts_from(&self, before: Option<&Record>) -> bool {
+        self.before.as_ref() == before || window_state_in(self.before.as_ref()).0 == window_state_in(before).0
     }
 }
 
-/// The key of the window state that a row's key belongs to.
+/// The key of the window state that a row belongs to. The entity is the affinity of the row's key.
 pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
 }
 
-/// The seq of a row's first write. For a row from before the map had rolling features, that of its last
-/// write.
+/// The seq of a row's first write, from its column `__created`. A row from before the map had rolling
+/// features lacks that column, and gives the seq of its last write.
 pub(crate) fn created(plan: &Plan, row: &Record) -> i64 {
-    let stated = RowRef::trusted(&plan.schema, row.value()).ok().and_then(|row| row.i64(plan.created));
-    stated.unwrap_or(row.row_version().0 as i64)
+    let stored = RowRef::trusted(&plan.schema, row.value()).ok().and_then(|row| row.i64(plan.created));
+    stored.unwrap_or(row.row_version().0 as i64)
 }
 
-/// The window state in a record, if there is one.
+/// The window state in a record, or an empty one if there is no record.
 pub(crate) fn window_state_in(record: Option<&Record>) -> WindowState<'_> {
     WindowState(record.map_or(&[], Record::value))
 }
@@ -130,12 +150,14 @@ pub(crate) fn window_state_in(record: Option<&Record>) -> WindowState<'_> {
 /// Applies committed changes to window states.
 #[derive(Debug, Default)]
 pub(crate) struct WindowStates {
-    /// As of the last committed entry.
+    /// The definitions as of the last committed entry.
     pub(crate) definitions: Definitions,
-    /// At a learner, the changes that wait until the window states are copied.
+    /// At a learner, the changes that wait until the window states are copied. `None` at all other times.
     waiting: Option<Vec<CommittedChange>>,
 }
 
+/// A committed change with all that is needed to apply it later: the definition, the seq and the time of its
+/// entry.
 #[derive(Debug)]
 struct CommittedChange {
     map: MapId,
@@ -146,38 +168,54 @@ struct CommittedChange {
 }
 
 impl WindowStates {
-    /// For a learner whose copy begins under these definitions.
+    /// The state of a learner whose copy begins under these definitions. It holds changes back until
+    /// [`WindowStates::end_copy`].
     pub(crate) fn awaiting_copy(definitions: Definitions, store: &mut Writer) -> Self {
-        let waiting = (!Mutant::FoldsBeforeCopy.is_on()).then(Vec::new);
+        let waiting = if Mutant::FoldsBeforeCopy.is_on() { None } else { Some(Vec::new()) };
         let mut window_states = WindowStates { definitions: Definitions::new(), waiting };
-        definitions.iter().for_each(|(map, definition)| window_states.define(*map, definition, store));
+        for (map, definition) in &definitions {
+            window_states.define(*map, definition, store);
+        }
         window_states
     }
 
-    /// All window states have been copied: applies the changes that they do not have yet.
+    /// Applies the changes that were held back, once all window states have been copied.
     pub(crate) fn end_copy(&mut self, store: &mut Writer) {
-        self.waiting.take().into_iter().flatten().for_each(|change| change.apply(None, store));
+        for change in self.waiting.take().unwrap_or_default() {
+            change.apply(None, store);
+        }
     }
 
+    /// Sets the definition of a map or a section, and creates its hidden tables if they do not exist.
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
         store.change_maps(&[map.window_states(), map.marks()], &[]);
-        if map != map.owner() {
+
+        // A section has the windows of another entity, which may live in another partition. Its events get
+        // there through the map's outbox.
+        let is_section = map != map.owner();
+        if is_section {
             store.change_maps(&[map.outbox()], &[]);
         }
+
         self.definitions.insert(map, definition.clone());
     }
 
+    /// Drops the definitions and the hidden tables of these maps, and of their sections.
     pub(crate) fn drop_maps(&mut self, dropped: &[MapId], store: &mut Writer) {
         if dropped.is_empty() {
             return;
         }
+
         for (map, _) in self.definitions.extract_if(.., |map, _| dropped.contains(&map.owner())) {
             store.change_maps(&[], &[map.window_states(), map.outbox()]);
         }
-        dropped.iter().for_each(|map| store.change_maps(&[], &[map.marks()]));
+        for map in dropped {
+            store.change_maps(&[], &[map.marks()]);
+        }
     }
 
-    /// `admitted` may have the result already.
+    /// Applies a change of a committed entry, or holds it back during a copy. `admitted` is the primary's
+    /// fold of that change, which may have the result already.
     pub(crate) fn apply(
         &mut self,
         entry: &Entry,
@@ -189,6 +227,7 @@ impl WindowStates {
         let Some(definition) = self.definitions.get(&map).cloned() else { return };
         let version = RowVersion(entry.position.seq.0);
         let change = CommittedChange { map, change: change.clone(), definition, version, time: entry.time };
+
         match &mut self.waiting {
             Some(waiting) => waiting.push(change),
             None => change.apply(admitted, store),
@@ -202,12 +241,14 @@ impl CommittedChange {
         let entity = self.change.record().key();
         let hash = store.hash(entity);
         let before = store.find(table, hash, entity);
-        // A copied window state may be ahead of the log.
-        if before.as_ref().is_some_and(|before| before.row_version() >= self.version)
-            && !Mutant::FoldsTwice.is_on()
-        {
+
+        // A learner's copy of the window state may have been taken after this entry. Folding the event again
+        // would count it twice.
+        let is_applied = before.as_ref().is_some_and(|before| before.row_version() >= self.version);
+        if is_applied && !Mutant::FoldsTwice.is_on() {
             return;
         }
+
         let known = admitted.and_then(|fold| fold.take_for(before.as_ref(), &self.change, &self.definition));
         let fold = || self.change.apply(&self.definition, window_state_in(before.as_ref()));
         debug_assert!(
@@ -218,8 +259,10 @@ impl CommittedChange {
         if after.is_empty() {
             return store.remove(table, hash, entity);
         }
+
+        // The expiry time tells the primary when the entity has been idle for so long that it can be dropped.
         let expires_at = match self.change {
-            // An erasure is no event, so the entity stays as idle as it was.
+            // An erasure is not an event, so it does not extend that time.
             WindowChange::Erase(_) => before.as_ref().and_then(Record::expires_at),
             _ => Some(Timestamp(self.time.0.saturating_add(self.definition.layout.retention_ms()))),
         };

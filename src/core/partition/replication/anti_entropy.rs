@@ -1,10 +1,13 @@
-//! Anti-entropy (protocol rule 20): the checksums of the in-sync replicas are compared at the same log
-//! position.
+//! Anti-entropy: finds replicas whose rows differ although they have applied the same entries (protocol rule
+//! 20).
 //!
-//! At a fixed interval the primary asks every in-sync replica for the checksum of its rows as of the last
-//! committed entry. A replica that has applied more does not answer: the next round will do. When all have
-//! answered, the replicas that differ are expelled and filled again, if most agree with the primary.
-//! Otherwise nobody can say which rows are right: an alarm is raised, and nothing is changed.
+//! At a fixed interval, the primary begins a *round*. It asks every in-sync replica for the checksum of its
+//! rows as of the last committed entry. A replica that has applied more by then does not answer, and the next
+//! round replaces the unfinished one.
+//!
+//! When all have answered and a majority agrees with the primary, the replicas that differ are expelled and
+//! copied again. Without such a majority, as with two replicas that disagree, the correct rows are unknown:
+//! an alarm is raised, and nothing is changed.
 
 use embergrid_types::{JoinId, Position};
 use smallvec::SmallVec;
@@ -20,23 +23,31 @@ use crate::partition::{
     timing::next_multiple_us,
 };
 
-/// The state of the comparison.
+/// The primary's state of the comparisons.
 #[derive(Debug)]
 pub(crate) struct Comparison {
-    /// When the next round begins.
+    /// The time at which the next round begins.
     next_us: u64,
     round: Option<Round>,
-    /// The replicas differ, and nobody can say which of them is right.
+    /// In the last complete round, the replicas differed without a majority on the primary's side.
     pub(crate) is_inconclusive: bool,
 }
 
-/// One round, until all have answered.
+/// A round that waits for answers.
 #[derive(Debug)]
 struct Round {
+    /// The entry as of which the checksums are compared.
     at: Position,
-    /// The primary's own.
+    /// The primary's own checksum.
     checksum: u64,
+    /// The replicas that have answered, with their checksums.
     answers: SmallVec<[(JoinId, u64); 2]>,
+}
+
+impl Round {
+    fn has_answer_from(&self, replica: JoinId) -> bool {
+        self.answers.iter().any(|(join, _)| *join == replica)
+    }
 }
 
 impl Comparison {
@@ -46,7 +57,7 @@ impl Comparison {
     }
 }
 
-/// Compares the replicas.
+/// The parts of a primary that a comparison needs.
 pub(crate) struct AntiEntropy<'a> {
     pub(crate) env: &'a ReplicaEnv,
     pub(crate) state: &'a ReplicaState,
@@ -63,15 +74,18 @@ impl AntiEntropy<'_> {
         if self.comparison.next_us > now_us || *self.phase != Phase::Serving {
             return;
         }
+
         self.comparison.next_us = next_multiple_us(now_us, self.env.timing.compare_us);
         let checksum = self.state.store.checksum();
         self.comparison.round = Some(Round { at, checksum, answers: SmallVec::new() });
+
         for peer in self.peers.in_sync() {
             self.env.send(peer.replica, Body::Compare { at }, effects);
         }
     }
 
-    /// Takes the checksum of a replica.
+    /// Takes the checksum of the replica `from` as of the entry `at`, and ends the round if it was the last
+    /// one missing.
     pub(crate) fn handle_checksum(
         &mut self,
         from: JoinId,
@@ -79,28 +93,37 @@ impl AntiEntropy<'_> {
         checksum: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(round) = self.comparison.round.as_mut().filter(|round| round.at == at) else { return };
-        if round.answers.iter().all(|(join, _)| *join != from) {
+        let Some(round) = &mut self.comparison.round else { return };
+        // The answer to an earlier round may arrive late.
+        if round.at != at {
+            return;
+        }
+
+        if !round.has_answer_from(from) {
             round.answers.push((from, checksum));
         }
-        let has_answered = |join| round.answers.iter().any(|(answered, _)| *answered == join);
-        if self.peers.in_sync().all(|peer| has_answered(peer.replica.join))
-            && let Some(round) = self.comparison.round.take()
-        {
+
+        let is_complete = self.peers.in_sync().all(|peer| round.has_answer_from(peer.replica.join));
+        if is_complete && let Some(round) = self.comparison.round.take() {
             self.judge(round, effects);
         }
     }
 
-    fn judge(&mut self, Round { at, checksum, answers }: Round, effects: &mut Vec<Effect>) {
+    /// Acts on a complete round: expels a minority that differs, or raises the alarm.
+    fn judge(&mut self, round: Round, effects: &mut Vec<Effect>) {
+        let Round { at, checksum, answers } = round;
         let differing = answers.iter().filter(|(_, other)| *other != checksum).count();
+        // The primary agrees with itself.
         let agreeing = answers.len() - differing + 1;
-        let was_inconclusive = self.comparison.is_inconclusive;
-        self.comparison.is_inconclusive = differing >= agreeing;
+
         if differing < agreeing {
+            self.comparison.is_inconclusive = false;
             for (join, _) in answers.iter().filter(|(_, other)| *other != checksum) {
                 self.env.propose(Proposal::Expel { join: *join }, effects);
             }
-        } else if !was_inconclusive {
+        } else if !self.comparison.is_inconclusive {
+            // The alarm is raised once, not in every round that finds the difference again.
+            self.comparison.is_inconclusive = true;
             let partition = self.env.partition;
             let others = answers.into_vec();
             effects.push(Effect::Differ(Difference { partition, at, checksum, others }));
@@ -108,7 +131,7 @@ impl AntiEntropy<'_> {
     }
 }
 
-/// Answers with the checksum as of a committed entry, if it is the last one that this replica has applied.
+/// The backup's side: sends its checksum to the primary, if `at` is the last entry that it has applied.
 pub(super) fn answer(at: Position, state: &ReplicaState, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
     if at == state.committed() {
         env.tell_primary(Body::Checksum { at, checksum: state.store.checksum() }, effects);

@@ -1,4 +1,10 @@
-//! The environment of a replica in any role: identity, configuration, settings and the time.
+//! The environment of a replica in any role: its identity, its configuration, its settings and the time.
+//!
+//! None of this is replicated. The core updates it from its inputs, and lends it to the code of each role.
+//!
+//! The environment also fences off stale messages. Every configuration of a partition has a new *epoch*, and
+//! each *frame*, a message between two replicas, carries the epoch of its sender. A replica drops the frames
+//! of any other epoch, so a deposed primary cannot change it (protocol rule 1).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +33,7 @@ pub(crate) struct ReplicaEnv {
     pub(crate) partition: PartitionId,
     /// The number of partitions of the cluster.
     pub(crate) partitions: u16,
+    /// The id of this replica. A node that leaves the partition and returns gets a new one.
     pub(crate) me: JoinId,
     pub(crate) configuration: Arc<Configuration>,
     pub(crate) limits: Limits,
@@ -35,22 +42,22 @@ pub(crate) struct ReplicaEnv {
     pub(crate) publishes: bool,
     /// The latest catalog that the node has. It takes effect through an entry of the log.
     pub(crate) latest: Arc<View>,
-    /// The end of the longest lease that this replica has granted, in whatever epoch: it must not serve
-    /// before.
+    /// The end of the latest lease that this replica has granted, in any epoch. If it is promoted, it must
+    /// not serve before then.
     pub(crate) granted_until_us: u64,
-    /// The end of the lease that the control leader has granted, which a sole replica serves by.
+    /// The end of the lease from the control leader. A primary needs it while it has no backup to grant one.
     pub(crate) control_lease_us: u64,
     /// The nodes that have reached their memory limit, and whether caches are evicted to free memory on them.
     pub(crate) full: Arc<BTreeMap<NodeId, WhenFull>>,
-    /// The partitions that such a node keeps, unless it evicts.
+    /// The partitions with a replica on a node that refuses writes at its memory limit, each with that node.
     pub(crate) full_partitions: Arc<BTreeMap<PartitionId, NodeId>>,
     /// The nodes whose disks are full.
     pub(crate) full_disks: Arc<BTreeSet<NodeId>>,
-    /// The idempotency keys that this node has memory for.
+    /// The kinds of requests with idempotency keys that this node still has memory for.
     pub(crate) keys: KeyLimit,
     /// The budget for long looked-up values; without one, they are not limited.
     pub(crate) lookup_memory: Option<Arc<dyn LookupMemory>>,
-    /// Frames that were dropped because they were of another epoch, or of an unknown replica.
+    /// The number of frames that were dropped because they came from another epoch or an unknown replica.
     pub(crate) fenced: u64,
     /// The time of the present input.
     pub(crate) now: Now,
@@ -72,30 +79,40 @@ impl ReplicaEnv {
         }
     }
 
-    /// Asks the control group for a change of this configuration.
+    /// Asks the control group to change the configuration. The change applies only if this epoch is still the
+    /// current one.
     pub(crate) fn propose(&self, change: Proposal, effects: &mut Vec<Effect>) {
         let Configuration { generation, epoch, .. } = *self.configuration;
         effects.push(Effect::Propose { partition: self.partition, generation, epoch, change });
     }
 
     /// Whether a frame is valid here: addressed to this replica, of the present epoch, and between the
-    /// primary and another replica of the partition, or a former holder that answers a survey.
+    /// primary and another replica of the partition.
     pub(crate) fn admits(&self, frame: &Frame) -> bool {
         let Configuration { generation, epoch, primary, in_sync, learners, eligible, .. } =
             &*self.configuration;
-        let is_from_primary = frame.from == *primary;
-        let is_from = |replicas: &[Replica]| replicas.iter().any(|replica| replica.join == frame.from);
-        let is_for_primary = self.me == *primary;
         if Mutant::AcceptsStaleEpochs.is_on() {
             return frame.to == self.me && frame.generation == *generation;
         }
-        frame.to == self.me
-            && frame.partition == self.partition
-            && frame.generation == *generation
-            && frame.epoch == *epoch
-            && is_from_primary != is_for_primary
-            && (is_from_primary
-                || [in_sync, learners, eligible].into_iter().any(|role| is_from(role))
-                || matches!(frame.body, Body::Surveyed { .. }))
+
+        let is_for_me = frame.to == self.me && frame.partition == self.partition;
+        let is_current = frame.generation == *generation && frame.epoch == *epoch;
+        if !is_for_me || !is_current {
+            return false;
+        }
+
+        // Backups and learners hear only from the primary.
+        let is_from_primary = frame.from == *primary;
+        if self.me != *primary {
+            return is_from_primary;
+        }
+        if is_from_primary {
+            return false;
+        }
+
+        // The primary hears from the other replicas. A survey is also answered by former holders, nodes that
+        // keep an old copy but are no longer in the configuration.
+        let mut replicas = in_sync.iter().chain(learners).chain(eligible);
+        replicas.any(|replica| replica.join == frame.from) || matches!(frame.body, Body::Surveyed { .. })
     }
 }

@@ -1,5 +1,11 @@
-//! Leader leases (protocol rules 13 to 15): a primary serves only while every replica that could replace it
-//! has promised not to be promoted.
+//! The lease that lets a primary serve reads without asking any other replica (protocol rules 13 to 15).
+//!
+//! A primary that is cut off might not know that it has been replaced, and would return stale rows. So it
+//! serves only while every replica that could replace it has promised not to serve for a while. A replica
+//! makes that promise by answering a heartbeat. A primary without backups gets it from the control leader
+//! instead.
+//!
+//! The end of the lease is kept in the store, where readers on other threads check it.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Timestamp;
@@ -12,15 +18,15 @@ use super::{
 use crate::store::Writer;
 
 impl ReplicaEnv {
-    /// Grants the primary a lease: this replica will not be promoted before it has run out.
+    /// Records a lease that is granted to the primary now. If this replica is promoted, it waits until the
+    /// lease has run out.
     pub(crate) fn grant(&mut self) {
         let until_us = self.now.mono_us.saturating_add(self.timing.grant_us());
         self.granted_until_us = self.granted_until_us.max(until_us);
     }
 }
 
-/// The primary's lease: the earliest end of those that the other replicas, or the control leader, have
-/// granted.
+/// The parts of a primary that determine its lease, borrowed for a renewal.
 pub(crate) struct Lease<'a> {
     pub(crate) env: &'a ReplicaEnv,
     pub(crate) phase: &'a Phase,
@@ -31,8 +37,8 @@ pub(crate) struct Lease<'a> {
 }
 
 impl Lease<'_> {
-    /// Lets readers read, and requests be admitted, until the lease runs out; ends it if the role does not
-    /// allow serving.
+    /// Sets the end of the lease to the earliest end of those that were granted. Until then, rows can be read
+    /// and requests admitted. In a phase that does not allow serving, this ends the lease.
     pub(crate) fn renew(&mut self) {
         let until_us = match self.phase {
             Phase::Serving | Phase::HandingOver(HandOver::Committing { .. }) => {
@@ -42,8 +48,8 @@ impl Lease<'_> {
             Phase::TakingOver { .. } | Phase::HandingOver(HandOver::Proposed { .. }) => 0,
         };
 
-        // Nothing could be removed without a lease. The rows that have expired by now are removed while this
-        // primary serves, and nobody reads them meanwhile (rule 108).
+        // Expired rows are not removed while there is no lease, so many may be overdue after an outage. The
+        // store hides those that have expired by now, until the primary has removed them (rule 108).
         if !self.store.leased(self.env.now.mono_us) {
             self.store.set_serving_since(self.time);
         }

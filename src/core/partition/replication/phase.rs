@@ -1,4 +1,8 @@
-//! The phases of a primary, from its take-over to its hand-over. They determine what it may commit and serve.
+//! The phases of a primary, which determine what it may commit and serve.
+//!
+//! A promoted replica first *takes over*: it commits the entries that the previous primary has left
+//! uncommitted. Then it serves. To give up its role without failing any write, it *hands over*: it commits
+//! everything, releases its lease, and proposes a backup as the new primary. If that fails, it serves again.
 
 use embergrid_types::Seq;
 
@@ -24,20 +28,21 @@ pub(crate) enum Phase {
 pub(crate) enum HandOver {
     /// Nothing more is appended. Nothing is proposed either, so the primary may still serve reads.
     Committing {
-        /// When the attempt is given up.
+        /// The time at which the attempt is given up.
         until_us: u64,
     },
     /// The lease is released, the hand-over is proposed, and its outcome is unknown.
     Proposed {
-        /// The number of copies of the proposal that may still take effect.
+        /// The number of copies of the proposal that may still take effect. The hand-over has failed only
+        /// when all are refused.
         open: u32,
-        /// When to propose again.
+        /// The time at which the proposal is repeated.
         again_us: u64,
     },
 }
 
 impl HandOver {
-    /// When the next step is due.
+    /// The time at which the next step is due.
     pub(crate) fn next_us(self) -> u64 {
         match self {
             HandOver::Committing { until_us } => until_us,

@@ -4,11 +4,16 @@ use super::env::ReplicaEnv;
 use crate::partition::{messages::effect::Effect, replica::state::ReplicaState};
 
 impl ReplicaState {
-    /// Publishes the entry that was just applied, if anybody looks at it, and then trims the log.
+    /// Completes the application of a committed entry: publishes it, unless publishing is turned off, and
+    /// then trims the log.
+    ///
+    /// The entry is read back from the log, so the log must not be trimmed before.
     #[inline]
     pub(crate) fn publish_and_trim(&mut self, env: &ReplicaEnv, effects: &mut Vec<Effect>) {
-        if env.publishes {
-            effects.extend(self.log.get(self.committed().seq).map(Effect::Publish));
+        if env.publishes
+            && let Some(entry) = self.log.get(self.committed().seq)
+        {
+            effects.push(Effect::Publish(entry));
         }
         self.log.trim();
     }

@@ -1,9 +1,19 @@
-//! Verification of a restarted replica (protocol rule 46). Checksums find damage, but a disk may be
-//! well-formed and behind: only the other copies can tell.
+//! Verification of a restarted replica (protocol rule 46).
 //!
-//! An unverified primary neither commits nor sends entries. It asks every node that may have the newest copy
-//! whether it has more, and yields its role to one that does. An unverified backup is verified by the first
-//! entries that its log continues with.
+//! Checksums find damage, but a disk may be well-formed and still behind, for example if it was restored from
+//! an old backup. Only the other copies can tell. So a replica that starts from disk is *unverified*.
+//!
+//! An unverified primary neither commits nor sends entries. It first takes a *survey*: it asks every node
+//! that may have the newest copy whether it has more. These are the other replicas that could be promoted,
+//! and the *former holders*, nodes that have left the partition but kept their copy. The survey ends in one
+//! of three ways:
+//!
+//! - No copy is ahead, or a verified backup vouches for the primary's log. The primary is verified.
+//! - A copy is ahead. The primary proposes to *yield* its role to that node.
+//! - Some nodes stay silent for too long. The primary proposes to *waive* their answers. The control group
+//!   then records where its log ended, so that those copies can be compared with it when they return.
+//!
+//! An unverified backup needs no survey. It is verified when the primary's entries continue its log.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +32,10 @@ use crate::partition::{
 };
 
 impl Standing {
-    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they
-    /// are committed: the primary may have committed others instead.
+    /// Tells whether a copy is ahead of a primary whose log ends at `end`.
+    ///
+    /// It is if it continues that log. Entries that conflict with that log count only if they are committed,
+    /// because the primary may have committed others instead.
     pub(crate) fn of(copy: &ReplicaState, end: Position) -> Self {
         let extends = copy.end() > end && copy.position_at(end.seq) == Some(end);
         if extends || copy.committed() > end { Standing::Ahead } else { Standing::NotAhead }
@@ -37,14 +49,15 @@ pub(crate) struct Survey {
     answered: BTreeSet<NodeId>,
     /// The nodes that are ahead. The primary yields to one of them, and must not serve in this epoch.
     ahead: BTreeSet<NodeId>,
-    /// Whether it has proposed to go on without the silent nodes. Then it must not serve in this epoch
-    /// either: a learner would get entries beyond the end that the proposal names, and seem to have diverged.
+    /// Whether the primary has proposed to go on without the silent nodes. Then it must not serve in this
+    /// epoch either: a learner would get entries beyond the end that the proposal names, and would later seem
+    /// to have diverged.
     is_waiving: bool,
     /// Whether a copy has committed entries that this primary lacks.
     is_stale: bool,
     /// The end of the wait for silent nodes.
     until_us: u64,
-    /// When questions and proposals are repeated.
+    /// The time at which questions and proposals are sent next.
     pub(crate) due_us: u64,
 }
 
@@ -61,41 +74,46 @@ impl Survey {
         }
     }
 
-    /// The epoch has moved on, so no earlier proposal can take effect.
+    /// Adopts a new epoch. No earlier proposal can take effect any more, so the survey forgets them, and asks
+    /// the nodes that were ahead again.
     pub(crate) fn reconfigure(&mut self) {
-        (self.ahead, self.is_waiving, self.due_us) = (BTreeSet::new(), false, 0);
+        self.ahead.clear();
+        self.is_waiving = false;
+        self.due_us = 0;
     }
 
-    /// Takes an answer.
+    /// Takes the answer of a node: the commit point of its copy, and whether it finds itself ahead.
     pub(crate) fn record(
         &mut self,
         node: NodeId,
         committed: Option<Position>,
-        standing: Standing,
+        mut standing: Standing,
         state: &mut ReplicaState,
     ) {
-        // The uncommitted entries of an old disk may be of a later epoch than those that were committed
-        // instead.
-        let own = state.committed();
-        let is_missed = |at: Position| {
-            at > own
-                && at.generation == own.generation
-                && at.seq > own.seq
-                && state.position_at(at.seq) != Some(at)
-        };
-        let is_stale = committed.is_some_and(is_missed);
-        self.is_stale |= is_stale;
-        let standing = if is_stale { Standing::Ahead } else { standing };
+        // The node has compared its copy with the end of this log. That is not enough: an old disk may end
+        // with uncommitted entries of a later epoch than those that were committed instead, and so seem
+        // newer.
+        if committed.is_some_and(|position| lacks_committed(state, position)) {
+            self.is_stale = true;
+            standing = Standing::Ahead;
+        }
+
         match standing {
-            Standing::Ahead if self.ahead.insert(node) => self.due_us = 0,
-            Standing::Ahead => {}
+            Standing::Ahead => {
+                let is_news = self.ahead.insert(node);
+                if is_news {
+                    self.due_us = 0;
+                }
+            }
             Standing::Vouches if !self.awaits_next_epoch() => state.is_verified = true,
-            Standing::NotAhead | Standing::Vouches => drop(self.answered.insert(node)),
+            Standing::NotAhead | Standing::Vouches => {
+                self.answered.insert(node);
+            }
         }
     }
 
-    /// Verifies the state once all have answered; until then sends what is due. The successor does not know
-    /// of the leases that this replica has granted, so it is proposed only after they end.
+    /// Verifies the state once all nodes have answered and none is ahead. Until then, it sends the questions
+    /// and proposals that are due.
     pub(crate) fn advance(&mut self, env: &ReplicaEnv, state: &mut ReplicaState, effects: &mut Vec<Effect>) {
         let now_us = env.now.mono_us;
         let end = state.end();
@@ -105,58 +123,92 @@ impl Survey {
             return;
         }
         self.due_us = now_us.saturating_add(env.timing.retry_us);
+
         if let Some(node) = self.successor(env, &silent) {
+            // The successor does not know of the leases that this replica has granted, so it is proposed only
+            // after they have ended.
             if env.granted_until_us <= now_us {
                 env.propose(Proposal::Yield { node, is_stale: self.is_stale }, effects);
             }
             return;
         }
-        silent.iter().for_each(|copy| env.send(*copy, Body::Survey { end }, effects));
-        // A silent backup is removed first, like any other (rule 3).
-        let is_in_sync = |copy: &Replica| env.configuration.in_sync.contains(copy);
-        if self.until_us <= now_us
-            && !silent.iter().any(is_in_sync)
-            && !env.configuration.is_primary_distrusted()
-        {
+
+        for copy in &silent {
+            env.send(*copy, Body::Survey { end }, effects);
+        }
+
+        // A silent in-sync backup is not waived: it is first removed, like any other that does not answer
+        // (rule 3). A distrusted primary, whose data directory is known to be stale, waits for ever.
+        let may_waive = self.until_us <= now_us
+            && !silent.iter().any(|copy| env.configuration.in_sync.contains(copy))
+            && !env.configuration.is_primary_distrusted();
+        if may_waive {
             self.is_waiving = true;
             env.propose(Proposal::Waive { end }, effects);
         }
     }
 
-    /// Whether only the next epoch can end the survey.
+    /// Whether only the next epoch can end the survey, because the primary yields or waives.
     fn awaits_next_epoch(&self) -> bool {
         self.is_waiving || !self.ahead.is_empty()
     }
 
-    /// The node to yield to. Of the former holders it is the last to have left, for which the others wait:
-    /// the uncommitted entries of an earlier one may have been replaced, which a comparison of the logs
-    /// cannot tell.
+    /// The node to yield to. Returns `None` if no node is ahead, or a better one may still answer.
     fn successor(&self, env: &ReplicaEnv, silent: &BTreeSet<Replica>) -> Option<NodeId> {
-        let held = &env.configuration;
-        let holders = || held.in_sync.iter().chain(&held.eligible).map(|replica| replica.node);
-        let is_ahead = |node: &NodeId| self.ahead.contains(node);
-        let is_awaited =
-            |node: &NodeId| env.now.mono_us < self.until_us && silent.iter().any(|copy| copy.node == *node);
-        let mut newest_first = holders().chain(held.former.iter().rev().map(|former| former.node));
-        holders()
-            .find(is_ahead)
-            .or_else(|| newest_first.find(|node| is_ahead(node) || is_awaited(node)).filter(is_ahead))
+        let configuration = &env.configuration;
+        let holders = configuration.in_sync.iter().chain(&configuration.eligible).map(|replica| replica.node);
+        if let Some(node) = holders.clone().find(|node| self.ahead.contains(node)) {
+            return Some(node);
+        }
+
+        // Among former holders, the last to have left wins. The uncommitted entries of an earlier one may
+        // have been replaced, which a comparison of the logs cannot tell. So a former holder is chosen only
+        // when all newer copies have answered, or the wait for them is over.
+        let is_waiting = env.now.mono_us < self.until_us;
+        let former_newest_first = configuration.former.iter().rev().map(|former| former.node);
+        for node in holders.chain(former_newest_first) {
+            if self.ahead.contains(&node) {
+                return Some(node);
+            }
+            if is_waiting && silent.iter().any(|copy| copy.node == node) {
+                return None;
+            }
+        }
+        None
     }
 
-    /// The copies that may be the newest and have not answered. A former holder without a replica has no join
-    /// id.
+    /// The other copies that may be the newest and have not answered.
     fn silent(&self, env: &ReplicaEnv) -> BTreeSet<Replica> {
-        let held = &env.configuration;
-        let is_awaited = !Mutant::VerifiesWithoutSilent.is_on();
-        let former = held
-            .former
-            .iter()
-            .filter(|former| former.is_awaited && former.divergence.is_none() && is_awaited);
-        let former = former.map(|former| {
-            held.replica_at(former.node).unwrap_or(Replica { join: JoinId::NOBODY, node: former.node })
+        let configuration = &env.configuration;
+        let holders = configuration.in_sync.iter().chain(&configuration.eligible).copied();
+
+        // A former holder matters unless the partition has committed without it, or it was waived before. It
+        // has a join id only if it is back as a replica.
+        let awaited = configuration.former.iter().filter(|former| {
+            former.is_awaited && former.divergence.is_none() && !Mutant::VerifiesWithoutSilent.is_on()
         });
-        let copies = held.in_sync.iter().chain(&held.eligible).copied().chain(former);
-        let has_answered = |node| self.answered.contains(&node) || self.ahead.contains(&node);
-        copies.filter(|copy| copy.join != env.me && !has_answered(copy.node)).collect()
+        let former_holders = awaited.map(|former| {
+            let node = former.node;
+            configuration.replica_at(node).unwrap_or(Replica { join: JoinId::NOBODY, node })
+        });
+
+        holders
+            .chain(former_holders)
+            .filter(|copy| copy.join != env.me && !self.has_answered(copy.node))
+            .collect()
     }
+
+    fn has_answered(&self, node: NodeId) -> bool {
+        self.answered.contains(&node) || self.ahead.contains(&node)
+    }
+}
+
+/// Whether `committed`, the commit point of another copy, lies beyond that of this state and names an entry
+/// that its log does not have.
+fn lacks_committed(state: &ReplicaState, committed: Position) -> bool {
+    let own = state.committed();
+    committed > own
+        && committed.generation == own.generation
+        && committed.seq > own.seq
+        && state.position_at(committed.seq) != Some(committed)
 }

@@ -1,4 +1,9 @@
 //! The effect of a backfill on the scores and decisions of a row (protocol rules 57 and 78).
+//!
+//! A backfill is a job that computes features for rows that are already stored, by replaying their events.
+//! That changes the inputs of the scores and decisions that such a row may have. A score is then either
+//! *void*, which means that it is removed and computed again, or *stale*, which means that it is kept and
+//! flagged. A decision is never made again, because a client may have acted on it.
 
 use embergrid_base::row::{Editor, RowRef, Scalar};
 use embergrid_definitions::enrich::Incident;
@@ -14,18 +19,19 @@ use crate::{
 /// The values that a replay may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplayMode {
-    /// Those that a row lacks because it is pending, or older than a feature.
+    /// The values that a row lacks, because it was loaded as history or is older than a feature.
     Fill,
-    /// Also all windows that were served or missed, those of the row's own entity included.
+    /// Also the values of all windows that the row's write has read or missed, including those of its own
+    /// entity.
     Recompute,
 }
 
-/// The record with features that a backfill has computed. Computed columns follow them, and their errors go
-/// to `incidents`.
+/// The record `old` with the value `filled`, a packed row that has the features which a backfill has
+/// computed. The computed columns are evaluated again, and their errors are added to `incidents`.
 ///
-/// Decisions and the scores behind them stay, and are stale if their inputs change. Other scores whose inputs
-/// are filled are void, and owed again, as are the later scores that depend on them. A recompute leaves them
-/// to `job score`.
+/// Decisions and the scores that they rest on stay, and become stale if their inputs change. In the mode
+/// `Fill`, other scores whose inputs change are void and owed again, as are the later scores that were
+/// computed from them. A recompute leaves those scores to `job score`.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,
@@ -34,40 +40,51 @@ pub(crate) fn with_features(
     incidents: &mut Vec<Incident>,
 ) -> Result<Record> {
     let Some(schema) = map.map.schema() else { return Ok(old.clone()) };
-    let computed =
-        map.with_computed(&Key::from_packed(old.key())?, filled, |incident| incidents.push(incident));
+    let key = Key::from_packed(old.key())?;
+    let computed = map.with_computed(&key, filled, |incident| incidents.push(incident));
     let filled = computed.as_deref().unwrap_or(filled);
+
     let before = RowRef::trusted(schema, old.value())?;
     let after = RowRef::trusted(schema, filled)?;
-    let differs = |at: usize| before.differs(&after, at);
+    let differs = |column: usize| before.differs(&after, column);
     let mut editor = Editor::new(schema, filled)?;
+
+    // Each score that has read a changed column becomes stale or void.
     let mut voided = SmallVec::<[BindingId; 2]>::new();
     let mut stale = Vec::new();
-    let scores = old.lineage().filter_map(|from| Some((from, map.owner(from.binding)?)));
-    for (from, binding) in scores.filter(|(from, binding)| was_read(binding, Some(*from), differs)) {
+    for entry in old.lineage() {
+        let Some(binding) = map.owner(entry.binding) else { continue };
+        if !was_read(binding, Some(entry), differs) {
+            continue;
+        }
         if map.is_behind_decision(binding, old) {
-            stale.extend(binding.columns_under(from.binding));
+            stale.extend(binding.columns_under(entry.binding));
             editor.mark(map.decisions_on(binding, old).map(|decider| decider.column));
         } else if mode == ReplayMode::Fill {
-            binding.columns_under(from.binding).try_for_each(|column| editor.set(column, Scalar::Null))?;
-            voided.push(from.binding);
+            for column in binding.columns_under(entry.binding) {
+                editor.set(column, Scalar::Null)?;
+            }
+            voided.push(entry.binding);
         }
     }
     map.mark_stale_scores(&mut editor, old, &stale);
-    for decider in map.deciders.iter().filter(|decider| !before.is_null(decider.column)) {
-        // A value that the row has lacked may be newer than the rules that decided it.
-        editor.mark(
-            decider.inputs_for(before).any(|at| differs(at) && !before.lacks(at)).then_some(decider.column),
-        );
+
+    // A decision is also stale if its rules read a changed column themselves. A value that the row has lacked
+    // does not count: it may be newer than the rules that decided the row.
+    for decider in &map.deciders {
+        let is_decided = !before.is_null(decider.column);
+        if is_decided && decider.inputs_for(before).any(|column| differs(column) && !before.lacks(column)) {
+            editor.mark([decider.column]);
+        }
     }
+
+    // The flag `unscored` makes the primary compute the void scores again.
     let value = editor.finish()?;
-    let lineage = old.lineage().filter(|from| !voided.contains(&from.binding)).collect();
-    let new = Record::new(&Parts {
-        value: &value,
-        lineage,
-        unscored: old.unscored() || !voided.is_empty(),
-        ..old.parts()
-    });
-    let is_void = |at: usize| voided.iter().filter_map(|id| map.owner(*id)).any(|binding| binding.fills(at));
+    let lineage = old.lineage().filter(|entry| !voided.contains(&entry.binding)).collect();
+    let unscored = old.unscored() || !voided.is_empty();
+    let new = Record::new(&Parts { value: &value, lineage, unscored, ..old.parts() });
+
+    let is_void =
+        |column: usize| voided.iter().filter_map(|id| map.owner(*id)).any(|binding| binding.fills(column));
     map.without_later_scores(&new, is_void, false)
 }

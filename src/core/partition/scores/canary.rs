@@ -1,5 +1,12 @@
-//! Canaries: a write is scored and decided wholly under the stable view of its map, or under the candidate's
-//! (protocol rule 80).
+//! Canaries: the choice of the revision of a binding that serves a write (protocol rule 80).
+//!
+//! During a rollout a binding has two revisions, the *stable* one and the *candidate*. Its map then has two
+//! views: the stable view, and within that the view of the map as it would be after the candidate's
+//! promotion. A canary assigns a share of the entities to the candidate, by their hash. A write is scored and
+//! decided wholly under one of the two views, so a row never mixes the revisions.
+//!
+//! If the candidate fails on a row, the write starts again under the stable view. Live writes report the
+//! revision that has served them, and the guards of the rollout count these reports.
 
 use std::sync::Arc;
 
@@ -43,13 +50,14 @@ pub enum ServedBy {
 /// The revision that a write in a map with a candidate is assigned to.
 #[derive(Debug)]
 pub(crate) struct Assignment {
+    /// The stable view of the map, which has the candidate.
     pub(crate) stable: Arc<MapView>,
     pub(crate) by: ServedBy,
 }
 
 impl Assignment {
-    /// The revision that has served a write under the view `serving`; none if the write keeps what the
-    /// binding has stored.
+    /// The revision to report for a write that was completed under the view `serving`. `None` if neither
+    /// revision has served it, because the write keeps the binding's stored results.
     pub(crate) fn outcome(
         &self,
         serving: &MapView,
@@ -58,22 +66,21 @@ impl Assignment {
     ) -> Option<ServedBy> {
         let name = &self.stable.candidate.as_ref()?.name;
         let Some(binding) = serving.binding_named(name) else {
+            // The binding has rules, but no model.
             let decider = serving.deciders.iter().find(|decider| decider.name == *name)?;
-            return (!kept.decided.contains(&decider.binding)).then_some(self.by);
+            return if kept.decided.contains(&decider.binding) { None } else { Some(self.by) };
         };
-        let is_late = scores.missing().any(|late| late.id == binding.id);
-        let has_failed = |id| {
-            scores.refused().any(|of| of.id == id)
-                || scores.computed().any(|(of, scores)| of.id == id && !are_finite(scores))
-        };
-        let is_scored = || {
-            scores.computed().any(|(of, scores)| of.id == binding.id && are_finite(scores))
-                && !binding.later_among(&serving.bindings).iter().any(|later| has_failed(later.id))
-        };
-        (!kept.contains(binding.id)).then_some(match self.by {
-            ServedBy::Candidate if is_late => ServedBy::CandidateLate,
-            // A row that neither revision can take is no difference between them.
-            ServedBy::CandidateFailed if !is_scored() => ServedBy::Stable,
+        if kept.contains(binding.id) {
+            return None;
+        }
+
+        Some(match self.by {
+            ServedBy::Candidate if scores.missing().any(|late| late.id == binding.id) => {
+                ServedBy::CandidateLate
+            }
+            // A row that neither revision can take shows no difference between them, and must not count
+            // against the candidate.
+            ServedBy::CandidateFailed if !has_succeeded(binding, serving, scores) => ServedBy::Stable,
             by => by,
         })
     }
@@ -81,60 +88,80 @@ impl Assignment {
 
 impl MapView {
     /// The candidate's view, if the canary assigns this packed row to it. The answer is the same on every
-    /// replica.
+    /// replica: `replica` is used only by a deliberate fault.
     pub(crate) fn canary_for(&self, key: &Key, row: &[u8], replica: JoinId) -> Option<&Arc<MapView>> {
         let candidate = self.candidate.as_ref()?;
         let mut split = candidate.split?;
         if Mutant::CanaryDependsOnNode.is_on() {
             split.seed ^= replica.0;
         }
-        split.includes(key, RowRef::trusted(self.map.schema()?, row).ok()?).then_some(&candidate.view)
+
+        let row = RowRef::trusted(self.map.schema()?, row).ok()?;
+        split.includes(key, row).then_some(&candidate.view)
     }
 
-    /// Whether this lineage has the refusal of the stable revision. Such a row is exempt from the canary: the
-    /// candidate's view would take the refusal for that of a former definition, and drop it.
+    /// Whether a row's lineage says that the stable revision has refused to score it.
+    ///
+    /// Such a row is exempt from the canary. The candidate's view would take the refusal for that of a former
+    /// definition of the binding, and drop it.
     pub(crate) fn has_stable_refusal<'a>(&self, lineage: impl IntoIterator<Item = Lineage<'a>>) -> bool {
-        let stable = self.candidate.as_ref().and_then(|candidate| self.binding_named(&candidate.name));
-        stable.is_some_and(|stable| {
-            lineage.into_iter().any(|from| from.binding == stable.id && from.is_refused())
-        })
+        let Some(candidate) = &self.candidate else { return false };
+        let Some(stable) = self.binding_named(&candidate.name) else { return false };
+        lineage.into_iter().any(|entry| entry.binding == stable.id && entry.is_refused())
     }
 
     /// The candidate's view, if `binding` is the candidate.
     pub(crate) fn candidate_view_of(&self, binding: &Compiled) -> Option<&Arc<MapView>> {
         let candidate = self.candidate.as_ref()?;
-        (candidate.name == binding.name && candidate.revision == binding.revision).then_some(&candidate.view)
+        let is_candidate = candidate.name == binding.name && candidate.revision == binding.revision;
+        is_candidate.then_some(&candidate.view)
     }
 
-    /// Whether the result of a request is a failure of the candidate: its own, or the refusal or NaN of a
-    /// later binding that has got its scores.
+    /// Whether the result of a score request shows that the candidate fails on the row.
     pub(crate) fn is_candidate_failure(
         &self,
         scores: &ScoreSet,
         ticket: Ticket,
         result: &Result<Scores>,
     ) -> bool {
-        let Some(binding) = self.candidate.as_ref().and_then(|_| scores.binding(ticket)) else {
+        if self.candidate.is_none() {
             return false;
-        };
+        }
+        let Some(binding) = scores.binding(ticket) else { return false };
+
+        // The candidate's own request fails by any error, and by a score that is NaN or infinite.
         if self.candidate_view_of(binding).is_some() {
             return !result.as_ref().is_ok_and(are_finite);
         }
-        let is_upstream = |earlier: &Compiled| {
-            let view = self.candidate_view_of(earlier);
-            view.is_some_and(|view| {
-                earlier.later_among(&view.bindings).iter().any(|later| later.id == binding.id)
-            })
+
+        // The candidate is also blamed if a later binding has read its scores, and then refuses the row or
+        // computes such a score.
+        let has_failed = match result {
+            Ok(computed) => !are_finite(computed),
+            Err(error) => !error.is_transient(),
         };
-        result.as_ref().map_or_else(|error| !error.is_transient(), |scores| !are_finite(scores))
-            && scores.computed().any(|(earlier, _)| is_upstream(earlier))
+        let is_upstream_candidate = |earlier: &Compiled| {
+            let Some(view) = self.candidate_view_of(earlier) else { return false };
+            earlier.later_among(&view.bindings).iter().any(|later| later.id == binding.id)
+        };
+        has_failed && scores.computed().any(|(earlier, _)| is_upstream_candidate(earlier))
     }
 
-    /// Whether both assign the same rows to the same candidate.
+    /// Whether both views assign the same rows to the same candidate.
     pub(crate) fn splits_like(&self, other: &MapView) -> bool {
         let split = |view: &MapView| view.candidate.as_ref()?.split;
         split(self) == split(other)
     }
+}
+
+/// Whether a binding has computed finite scores, and none of the later bindings that read them has failed.
+fn has_succeeded(binding: &Compiled, view: &MapView, scores: &ScoreSet) -> bool {
+    let is_scored = scores.computed().any(|(scorer, values)| scorer.id == binding.id && are_finite(values));
+    let has_failed = |later: &Compiled| {
+        scores.refused().any(|scorer| scorer.id == later.id)
+            || scores.computed().any(|(scorer, values)| scorer.id == later.id && !are_finite(values))
+    };
+    is_scored && !binding.later_among(&view.bindings).iter().any(|later| has_failed(later))
 }
 
 fn are_finite(scores: &Scores) -> bool {

@@ -1,4 +1,9 @@
-//! Decisions: the rules of a map's bindings, applied to a row with its scores (protocol rule 78).
+//! Decisions: the outcomes, such as `decline`, that the rules of a map's bindings give a scored row (protocol
+//! rule 78).
+//!
+//! A [`Decider`] has the compiled rules of one binding. This file applies them to a row that is being
+//! written. It also finds out which scores of a stored row a decision *rests on*. Those scores are the
+//! evidence for the decision, so later writes and jobs keep them as long as the decision stays.
 
 use std::sync::Arc;
 
@@ -10,22 +15,25 @@ use super::kept::is_settled;
 use crate::{
     binding::{Compiled, Decider, Decision},
     partition::{draft::Draft, view::MapView},
-    store::{Lineage, Record},
+    store::Record,
 };
+
+/// Values to set in a row, each with the index of its column.
+type Values<'a> = SmallVec<[(usize, Scalar<'a>); 2]>;
 
 /// A decision that was made for a write.
 #[derive(Clone, Debug)]
 pub struct Decided {
-    /// The rules.
+    /// The rules that have made the decision.
     pub decider: Arc<Decider>,
-    /// The index in their [decisions](Decider::decisions).
+    /// The index of the decision among their [possible ones](Decider::decisions).
     pub index: usize,
     /// The event time of the written row, if it has one.
     pub row_time: Option<Timestamp>,
 }
 
 impl Decided {
-    /// The decisions of a row that has its scores.
+    /// Applies each of `deciders` to a row that has its scores.
     pub(crate) fn all<'a>(
         deciders: impl Iterator<Item = &'a Arc<Decider>>,
         key: KeyRef<'_>,
@@ -37,7 +45,7 @@ impl Decided {
             .collect()
     }
 
-    /// Adds the columns of the decision, with their values.
+    /// Adds the values that store the decision: its outcome, and its rule if that has a column.
     fn add_values<'a>(&'a self, values: &mut Values<'a>) {
         let Decision { outcome, rule, .. } = &self.decider.decisions[self.index];
         values.push((self.decider.column, Scalar::Str(outcome)));
@@ -61,8 +69,11 @@ impl MapView {
         let Some(schema) = self.map.schema() else { return Ok(SmallVec::new()) };
         let scored = RowRef::trusted(schema, row)?;
         let decided = Decided::all(deciders, key, scored, self.event_time(&scored));
+
         let mut values = Values::new();
-        decided.iter().for_each(|decided| decided.add_values(&mut values));
+        for decision in &decided {
+            decision.add_values(&mut values);
+        }
         row.set_all(schema, &values)?;
         drop(values);
         Ok(decided)
@@ -70,38 +81,52 @@ impl MapView {
 
     /// Whether a row has a decision that rests on its scores of this binding.
     pub fn is_behind_decision(&self, binding: &Compiled, record: &Record) -> bool {
-        // The binding may have taken over the columns of a deleted one.
-        let is_inherited = |from: &Lineage<'_>| {
-            self.owner(from.binding).is_none()
+        // The lineage, which has an entry for each score, flags those that the deciding rules have read.
+        for entry in record.lineage().filter(|entry| entry.is_decisive) {
+            if binding.has_had(entry.binding) {
+                return true;
+            }
+
+            // The entry may be that of a deleted binding, whose columns this one has taken over. Then the
+            // columns have values, although this binding has never scored the row.
+            let is_inherited = self.owner(entry.binding).is_none()
                 && !is_settled(binding, record)
-                && self.null_columns(binding, record).next().is_none()
-        };
-        record
-            .lineage()
-            .any(|from| from.is_decisive && (binding.has_had(from.binding) || is_inherited(&from)))
-            || self.decisions_on(binding, record).next().is_some()
+                && self.null_columns(binding, record).next().is_none();
+            if is_inherited {
+                return true;
+            }
+        }
+
+        self.decisions_on(binding, record).next().is_some()
     }
 
-    /// The deciders whose decisions of a row rest on its scores of this binding. The lineage says so, unless
-    /// the score was late or the binding was made again: then the present rules tell.
+    /// The deciders whose decisions of a row rest on its scores of this binding.
     pub(crate) fn decisions_on<'a>(
         &'a self,
         binding: &'a Compiled,
         record: &'a Record,
     ) -> impl Iterator<Item = &'a Arc<Decider>> {
-        self.deciders.iter().filter(move |decider| {
-            let Some(Ok(row)) = self.map.schema().map(|schema| RowRef::trusted(schema, record.value()))
-            else {
-                return false;
-            };
-            let mut scores = binding.outputs.iter().map(|output| output.column);
-            !row.is_null(decider.column)
-                && match record.lineage().find(|from| binding.has_had(from.binding)) {
-                    Some(from) if from.is_decisive || from.job.is_some() => from.is_decisive,
-                    _ => scores.any(|score| decider.scores.contains(&score) && !row.is_null(score)),
-                }
-        })
+        self.deciders.iter().filter(move |decider| self.decision_rests_on(decider, binding, record))
+    }
+
+    /// Whether a row has a decision of `decider`, and that rests on its scores of `binding`.
+    fn decision_rests_on(&self, decider: &Decider, binding: &Compiled, record: &Record) -> bool {
+        let Some(schema) = self.map.schema() else { return false };
+        let Ok(row) = RowRef::trusted(schema, record.value()) else { return false };
+        if row.is_null(decider.column) {
+            return false;
+        }
+
+        match record.lineage().find(|entry| binding.has_had(entry.binding)) {
+            Some(entry) if entry.is_decisive => true,
+            // A job has added the score after the row was decided.
+            Some(entry) if entry.job.is_some() => false,
+            // The lineage does not tell if the score was late, or if the binding was deleted and created
+            // again. So it counts whether the present rules read a score that the row has.
+            _ => binding
+                .outputs
+                .iter()
+                .any(|output| decider.scores.contains(&output.column) && !row.is_null(output.column)),
+        }
     }
 }
-
-type Values<'a> = SmallVec<[(usize, Scalar<'a>); 2]>;

@@ -1,4 +1,12 @@
-//! The effect of an erasure on a row that has copied an erased value (protocol rule 95).
+//! The effect of an erasure on the rows that have copied an erased value (protocol rule 95).
+//!
+//! An erasure removes the rows of an entity, such as one customer. But features like `first` and `last` copy
+//! values from one row into others. Each copy is stored with its *provenance*, the hashes of the entities
+//! that it came from, by which the erasure finds it.
+//!
+//! Clearing the copy is not enough. Computed columns may be derived from it, and two kinds of text may quote
+//! it: the stored reasons for a score, and the message with which a model has refused the row. The scores and
+//! decisions themselves stay.
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};
@@ -15,7 +23,7 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// Replaces an error that may quote a value.
+/// The text that replaces the message of a refusal, which may quote a value.
 const ERASED: &str = "the reason was erased";
 
 impl MapView {
@@ -25,8 +33,8 @@ impl MapView {
         Ok(eraser.owns_row(&Key::from_packed(record.key())?, row))
     }
 
-    /// The row without its copies of erased values, and without what was computed from them or quotes them;
-    /// none if it has none. Its scores and decisions stay.
+    /// The row without its copies of erased values, and without the values and texts that derive from them.
+    /// `None` if the row has no such copy.
     pub(crate) fn without_copies(&self, eraser: &Eraser, record: &Record) -> Result<Option<Record>> {
         let Some(schema) = self.map.schema() else { return Ok(None) };
         let before = read_scanned(schema, record)?;
@@ -34,46 +42,61 @@ impl MapView {
         if copies.is_empty() {
             return Ok(None);
         }
+
         let mut editor = Editor::new(schema, record.value())?;
         editor.unset(copies)?;
-        let erased = with_features(self, record, &editor.finish()?, ReplayMode::Recompute, &mut Vec::new())?;
+        let cleared = editor.finish()?;
+
+        // To the rest of the row, this is a change of features like any other. The computed columns follow
+        // it.
+        let erased = with_features(self, record, &cleared, ReplayMode::Recompute, &mut Vec::new())?;
         self.without_quotes(before, &erased).map(Some)
     }
 
-    /// A recomputed row. If it has lost an origin, it also loses the traces of that value, which no erasure
-    /// would find any more.
+    /// Cleans up a row whose features a job has computed again. `before` is the row as it was.
+    ///
+    /// If a copied value has been replaced together with its provenance, a later erasure would not find this
+    /// row any more. So the texts that quote the old value are removed now.
     pub(crate) fn without_untraceable(&self, before: RowRef<'_>, record: Record) -> Result<Record> {
         let after = RowRef::trusted(before.schema(), record.value())?;
         let mut origins = self.plans().flat_map(|(_, plan)| plan.origin_columns());
-        let has_lost = origins.any(|at| !before.is_null(at) && before.differs(&after, at));
+        let has_lost = origins.any(|column| !before.is_null(column) && before.differs(&after, column));
         if has_lost { self.without_quotes(before, &record) } else { Ok(record) }
     }
 
-    /// Strips stored reasons, refusals and retired computed columns, whose inputs are unknown. Scores whose
-    /// inputs differ from those `before` become stale, which also strips the reasons that are being computed.
+    /// The row without anything that may still show a value which it had `before`.
     fn without_quotes(&self, before: RowRef<'_>, record: &Record) -> Result<Record> {
         let row = RowRef::trusted(before.schema(), record.value())?;
         let mut editor = Editor::new(row.schema(), record.value())?;
         let mut lineage = record.parts().lineage;
+
+        // The inputs of a retired computed column are unknown, so any of these may derive from the value.
         let retired = self.map.enrichment.computed.iter().filter(|column| column.is_retired);
         editor.unset(retired.filter_map(|column| row.schema().column(&column.name)))?;
+
+        // Refusals lose their messages. Scores whose inputs have changed become stale, so that reasons which
+        // are still being computed for them are stored without values too.
         let mut stale = Vec::new();
-        for from in &mut lineage {
-            if from.is_refused() {
-                from.refusal = Some(ERASED);
-            } else if let Some(binding) = self.owner(from.binding)
-                && was_read(binding, Some(*from), |at| before.differs(&row, at))
+        for entry in &mut lineage {
+            if entry.is_refused() {
+                entry.refusal = Some(ERASED);
+            } else if let Some(binding) = self.owner(entry.binding)
+                && was_read(binding, Some(*entry), |column| before.differs(&row, column))
             {
-                stale.extend(binding.columns_under(from.binding));
+                stale.extend(binding.columns_under(entry.binding));
             }
         }
         self.mark_stale_scores(&mut editor, record, &stale);
+
+        // Stored reasons lose the values that they quote, and become stale. Any text among the scores that
+        // parses as reasons is taken for them.
         for &column in &self.text_scores {
             if let Some(stripped) = row.value(column).as_str().and_then(StoredReasons::without_values) {
                 editor.set(column, Scalar::Str(&stripped))?;
                 editor.mark([column]);
             }
         }
+
         Ok(Record::new(&Parts {
             value: &editor.finish()?,
             lineage: lineage.iter().copied().collect(),
@@ -82,19 +105,32 @@ impl MapView {
     }
 }
 
-/// The part of a row that the reply to a put shows: scores, decisions and the status of its context, without
-/// quoted values. The result is no stored row, and so has no version.
+/// The part of a row that the reply to a put shows: its scores, its decisions and the status of its context,
+/// without quoted values. A purge reduces the rows in the answers that are kept for retries to this, if they
+/// have been overwritten since.
+///
+/// The result is no stored row, and so has no version.
 pub(crate) fn only_scores(schema: &Schema, record: &Record) -> Result<Record> {
     let row = RowRef::trusted(schema, record.value())?;
     let mut editor = Editor::blank(schema);
-    let shown =
-        schema.columns().iter().enumerate().filter(|(_, column)| column.is_score || column.name == CONTEXT);
-    for (at, _) in shown {
-        let stripped = row.value(at).as_str().and_then(StoredReasons::without_values);
-        editor.set(at, stripped.as_deref().map_or(row.value(at), Scalar::Str))?;
+    for (index, column) in schema.columns().iter().enumerate() {
+        if !column.is_score && column.name != CONTEXT {
+            continue;
+        }
+        let value = row.value(index);
+        match value.as_str().and_then(StoredReasons::without_values) {
+            Some(stripped) => editor.set(index, Scalar::Str(&stripped))?,
+            None => editor.set(index, value)?,
+        }
     }
+
     let mut lineage = record.parts().lineage;
-    lineage.iter_mut().filter(|from| from.is_refused()).for_each(|from| from.refusal = Some(ERASED));
+    for entry in &mut lineage {
+        if entry.is_refused() {
+            entry.refusal = Some(ERASED);
+        }
+    }
+
     Ok(Record::new(&Parts {
         value: &editor.finish()?,
         row_version: RowVersion(0),

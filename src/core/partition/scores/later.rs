@@ -1,4 +1,9 @@
-//! The later scores of a stored row: those that were computed from its other scores (protocol rule 102).
+//! The *later* scores of a stored row: those that were computed from its other scores (protocol rule 102).
+//!
+//! In a chain of models, a later binding reads the score of an *earlier* one. For example, a classifier reads
+//! an embedding. So whatever happens to a score has to be passed down the chain. If a job or a late score
+//! replaces it, the later scores are removed and computed again. If it becomes *stale*, which means that it
+//! is kept although its inputs have changed, the later scores become stale too.
 
 use std::sync::Arc;
 
@@ -16,37 +21,56 @@ use crate::{
 type Bindings<'a> = SmallVec<[&'a Arc<Compiled>; 2]>;
 
 impl MapView {
-    /// The transitive closure of the bindings that read some columns, now or for the scores that a row has.
-    /// It is a fixed point, because former definitions need not follow the present order.
+    /// The bindings that depend on the columns that `is_among` selects, directly or through the scores of
+    /// other bindings. A column counts if a binding reads it now, or has read it for the score that `record`
+    /// has.
     pub(crate) fn dependents(&self, record: &Record, is_among: impl Fn(usize) -> bool) -> Bindings<'_> {
+        // One pass in topological order would not do. A stored score may come from a former definition of its
+        // binding, which need not follow the present order. So the search is repeated until it finds nothing
+        // new.
         let mut found = Bindings::new();
         loop {
-            let is_read = |at: usize| is_among(at) || found.iter().any(|binding| binding.fills(at));
+            let is_affected =
+                |column: usize| is_among(column) || found.iter().any(|binding| binding.fills(column));
             let mut others =
-                self.bindings.iter().filter(|binding| found.iter().all(|it| it.id != binding.id));
-            match others.find(|binding| score_reads(binding, score_of(record, binding), is_read)) {
+                self.bindings.iter().filter(|binding| found.iter().all(|known| known.id != binding.id));
+            match others.find(|binding| score_reads(binding, score_of(record, binding), is_affected)) {
                 Some(next) => found.push(next),
                 None => return found,
             }
         }
     }
 
-    /// Whether a column of a row has a vector that neither the stable revision nor a canary would give:
-    /// another model version has computed it. A later model cannot tell such a vector from one of its own
-    /// space.
+    /// Whether a column of a row holds a vector from a model version that no longer serves the map.
+    ///
+    /// Each version of an embedding model has its own vector space. A later model cannot tell that a vector
+    /// is from another space, and would compute a meaningless score from it.
     pub(crate) fn has_outdated_vector(&self, record: &Record, column: usize) -> bool {
-        let mut outputs =
-            self.bindings.iter().flat_map(|it| it.outputs.iter().map(move |output| (it, output)));
-        let found =
-            outputs.find(|(_, output)| output.column == column && matches!(output.kind, Kind::Vector(_)));
-        let Some((stable, _)) = found else { return false };
-        let Some(from) = score_of(record, stable) else {
+        let writes_vector = |binding: &&Arc<Compiled>| {
+            binding
+                .outputs
+                .iter()
+                .any(|output| output.column == column && matches!(output.kind, Kind::Vector(_)))
+        };
+        let Some(stable) = self.bindings.iter().find(writes_vector) else { return false };
+
+        // If the binding has not scored the row and its columns have values all the same, their model is
+        // unknown.
+        let Some(entry) = score_of(record, stable) else {
             return self.null_columns(stable, record).next().is_none();
         };
-        let canary = self.candidate.iter().filter(|candidate| candidate.split.is_some());
-        let mut serving = canary.filter_map(|it| it.view.binding_named(&stable.name)).chain([stable]);
-        let origin = (stable.model_under(from.binding), from.model_version);
-        !serving.any(|binding| (&*binding.model.name, binding.model.version) == origin)
+
+        // During a canary, the versions of both revisions serve the map.
+        let origin = (stable.model_under(entry.binding), entry.model_version);
+        let has_same_model = |binding: &Compiled| (&*binding.model.name, binding.model.version) == origin;
+        if let Some(candidate) = &self.candidate
+            && candidate.split.is_some()
+            && let Some(canary) = candidate.view.binding_named(&stable.name)
+            && has_same_model(canary)
+        {
+            return false;
+        }
+        !has_same_model(stable)
     }
 
     /// Refuses to compute a later score from an [outdated](Self::has_outdated_vector) vector among the
@@ -56,28 +80,33 @@ impl MapView {
         record: &Record,
         stored: impl IntoIterator<Item = usize>,
     ) -> Result<()> {
-        let outdated = stored.into_iter().find(|at| self.has_outdated_vector(record, *at));
-        let Some(earlier) = outdated.and_then(|at| self.bindings.iter().find(|it| it.fills(at))) else {
-            return Ok(());
-        };
-        Err(Error::invalid(format!(
-            "the row has a vector of another version of `{}`: `embergrid job score {} --binding {}` replaces it, and the scores that read it",
-            earlier.model.name, self.map.name, earlier.name
-        )))
+        if let Some(outdated) = stored.into_iter().find(|column| self.has_outdated_vector(record, *column))
+            && let Some(earlier) = self.bindings.iter().find(|binding| binding.fills(outdated))
+        {
+            return Err(Error::invalid(format!(
+                "the row has a vector of another version of `{}`: `embergrid job score {} --binding {}` \
+                 replaces it, and the scores that read it",
+                earlier.model.name, self.map.name, earlier.name
+            )));
+        }
+        Ok(())
     }
 
-    /// Marks some scores of a row as stale, and the later ones that depend on them.
+    /// Marks the score columns `stale` of a row as stale, and with them the later scores that depend on them.
     pub(super) fn mark_stale_scores(&self, editor: &mut Editor<'_>, record: &Record, stale: &[usize]) {
         editor.mark(stale.iter().copied());
-        for binding in self.dependents(record, |at| stale.contains(&at)) {
-            editor.mark(
-                score_of(record, binding).into_iter().flat_map(|from| binding.columns_under(from.binding)),
-            );
+        for binding in self.dependents(record, |column| stale.contains(&column)) {
+            if let Some(entry) = score_of(record, binding) {
+                editor.mark(binding.columns_under(entry.binding));
+            }
         }
     }
 
-    /// The row without the scores that depend on those in the replaced columns. They are owed again. Those
-    /// behind a decision stay and become stale, unless `includes_decided`.
+    /// The row without the later scores that depend on the columns that are about to be replaced. The row is
+    /// flagged as unscored, so the primary computes them again.
+    ///
+    /// A later score that a decision rests on stays and becomes stale, unless `includes_decided` is set. The
+    /// decision becomes stale in either case.
     ///
     /// # Errors
     /// `invalid` if the row is too long under the present schema.
@@ -87,23 +116,34 @@ impl MapView {
         is_replaced: impl Fn(usize) -> bool,
         includes_decided: bool,
     ) -> Result<Record> {
+        // A later binding whose own scores are among the replaced ones is left to the caller.
         let mut later = self.dependents(record, &is_replaced);
         later.retain(|binding| !binding.outputs.iter().any(|output| is_replaced(output.column)));
-        let Some(schema) = self.map.schema().filter(|_| !later.is_empty()) else { return Ok(record.clone()) };
+        if later.is_empty() {
+            return Ok(record.clone());
+        }
+        let Some(schema) = self.map.schema() else { return Ok(record.clone()) };
+
         let mut editor = Editor::new(schema, record.value())?;
         let mut parts = record.parts();
         for binding in later {
-            let mut columns =
-                binding.columns_under(score_of(record, binding).map_or(binding.id, |from| from.binding));
+            // A former definition of the binding may have stored the score, in other columns than the present
+            // one.
+            let scored_as = score_of(record, binding).map_or(binding.id, |entry| entry.binding);
+            let columns = binding.columns_under(scored_as);
+
             editor.mark(self.decisions_on(binding, record).map(|decider| decider.column));
             if !includes_decided && self.is_behind_decision(binding, record) {
                 editor.mark(columns);
             } else {
-                columns.try_for_each(|column| editor.set(column, Scalar::Null))?;
-                parts.lineage.retain(|from| !binding.has_had(from.binding));
+                for column in columns {
+                    editor.set(column, Scalar::Null)?;
+                }
+                parts.lineage.retain(|entry| !binding.has_had(entry.binding));
                 parts.unscored = true;
             }
         }
+
         let value = editor.finish()?;
         Ok(Record::new(&Parts { value: &value, lineage: parts.lineage.iter().copied().collect(), ..parts }))
     }

@@ -1,5 +1,10 @@
-//! Reasons that a row is owed: a mark in its lineage, set with the score and cleared with the reasons
+//! Sets and clears the flag that a row is owed *reasons*: the features that have moved its score most
 //! (protocol rule 79).
+//!
+//! No write waits for reasons. If a binding stores them, and its condition selects the row, the new score
+//! gets a flag in its entry of the row's lineage. The flag names the revision of the binding that owes the
+//! reasons. The primary has them computed in the background, and a later log entry stores them and clears the
+//! flag.
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{RowRef, Scalar, with_scores};
@@ -12,39 +17,63 @@ use crate::{
 };
 
 impl MapView {
-    /// The lineage of a new score, marked if its binding explains the row. `key` and `row` are packed, and
-    /// the row has its scores and decisions. Reasons that it has already are never replaced.
-    pub(crate) fn mark_reasons<'a>(&self, from: Lineage<'a>, key: &[u8], row: &[u8]) -> Lineage<'a> {
-        let views = std::iter::once(self).chain(self.candidate.as_ref().map(|candidate| &*candidate.view));
-        let scorer =
-            views.filter_map(|view| view.binding(from.binding)).find(|of| of.revision == from.revision);
-        let owed_reasons = scorer.filter(|_| !from.is_refused()).and_then(|binding| {
-            let plan = binding.reasons.as_ref()?;
-            let row = RowRef::trusted(self.map.schema()?, row).ok()?;
-            let key = KeyRef::from_packed(key).ok()?;
-            let steps = StepBudget::for_row();
-            (row.is_null(plan.column) && plan.selects(&Source::row(row, key, &steps)))
-                .then_some(binding.revision)
-        });
-        Lineage { owed_reasons, ..from }
+    /// The lineage entry of a new score, with the flag set if its binding is to explain the row. `key` and
+    /// `row` are packed, and the row has its scores and decisions.
+    pub(crate) fn mark_reasons<'a>(&self, entry: Lineage<'a>, key: &[u8], row: &[u8]) -> Lineage<'a> {
+        Lineage { owed_reasons: self.explaining_revision(&entry, key, row), ..entry }
     }
 
-    /// The record without the mark of a binding, and with its reasons unless they make the row too long. If
-    /// the inputs have changed since the request, the reasons lose the values that they quote.
+    /// The revision that owes the row reasons for a new score. `None` if the row gets none.
+    fn explaining_revision(&self, entry: &Lineage<'_>, key: &[u8], row: &[u8]) -> Option<u32> {
+        if entry.is_refused() {
+            return None;
+        }
+
+        // During a rollout, the score may be that of the candidate revision, which only the candidate's view
+        // has.
+        let candidate_view = self.candidate.as_ref().map(|candidate| &*candidate.view);
+        let binding = std::iter::once(self)
+            .chain(candidate_view)
+            .filter_map(|view| view.binding(entry.binding))
+            .find(|binding| binding.revision == entry.revision)?;
+        let plan = binding.reasons.as_ref()?;
+
+        // Reasons that the row has already are never replaced.
+        let row = RowRef::trusted(self.map.schema()?, row).ok()?;
+        if !row.is_null(plan.column) {
+            return None;
+        }
+
+        let key = KeyRef::from_packed(key).ok()?;
+        let steps = StepBudget::for_row();
+        let is_selected = plan.selects(&Source::row(row, key, &steps));
+        is_selected.then_some(binding.revision)
+    }
+
+    /// The record with the `reasons` of a binding, given as JSON. The binding's flag is cleared in any case,
+    /// even if there are no reasons or they cannot be stored.
     pub(crate) fn with_reasons(&self, record: &Record, binding: BindingId, reasons: Option<&str>) -> Record {
-        let value = reasons.and_then(|json| {
-            let schema = self.map.schema()?;
-            let plan = self.owner(binding)?.reasons.as_ref()?;
-            let is_stale = RowRef::trusted(schema, record.value()).ok()?.is_stale(plan.score.column);
-            let json = if is_stale { &StoredReasons::without_values(json)? } else { json };
-            with_scores(schema, record.value(), &[(plan.column, Scalar::Str(json))]).ok()
-        });
+        let value = reasons.and_then(|json| self.row_with_reasons(record, binding, json));
         let mut parts = Parts { value: value.as_deref().unwrap_or(record.value()), ..record.parts() };
-        parts
-            .lineage
-            .iter_mut()
-            .filter(|from| from.binding == binding)
-            .for_each(|from| from.owed_reasons = None);
+
+        for entry in &mut parts.lineage {
+            if entry.binding == binding {
+                entry.owed_reasons = None;
+            }
+        }
         Record::new(&parts)
+    }
+
+    /// The packed row with these reasons. `None` if the binding has no column for them, or if they make the
+    /// row too long.
+    fn row_with_reasons(&self, record: &Record, binding: BindingId, json: &str) -> Option<Vec<u8>> {
+        let schema = self.map.schema()?;
+        let plan = self.owner(binding)?.reasons.as_ref()?;
+
+        // If the score is stale, its inputs have changed since the request, perhaps by an erasure. The
+        // reasons then lose the values that they quote.
+        let is_stale = RowRef::trusted(schema, record.value()).ok()?.is_stale(plan.score.column);
+        let json = if is_stale { &StoredReasons::without_values(json)? } else { json };
+        with_scores(schema, record.value(), &[(plan.column, Scalar::Str(json))]).ok()
     }
 }

@@ -1,4 +1,13 @@
 //! Score requests in flight, and the scores of a row as they come in.
+//!
+//! A partition runs no model itself. It emits a request with a [`Ticket`], and the result comes back later as
+//! an input with the same ticket. By then the write may have timed out, the model may have been replaced, or
+//! the partition may have another primary. So [`ScoreRequests`] knows the tickets that are still valid, and
+//! the requester of each. Requests for reasons and for the runs of entry processors use the same tickets.
+//!
+//! A [`ScoreSet`] collects the results for one row, from all bindings that are to score it. In a chain of
+//! models, a *later* binding reads the score of an *earlier* one. The bindings are therefore requested in
+//! *stages*, each when the one before has answered (protocol rule 102).
 
 use std::sync::Arc;
 
@@ -18,33 +27,35 @@ use crate::{
 /// Names a score request. Epoch and nonce fence off the results of requests that are no longer valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket {
-    /// The epoch in which it was made.
+    /// The epoch in which the requesting replica became the primary.
     pub epoch: Epoch,
-    /// Counts the requests of one primary.
+    /// The number of the request among those of that primary.
     pub nonce: u64,
 }
 
 /// Names a row of the partition.
 pub(crate) type RowKey = (MapId, Key);
 
-/// The purpose of a request for scores, for reasons or for the run of a processor.
+/// The recipient of a request's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A write that waits for it.
+    /// A write that waits for the scores.
     Operation(OpId),
-    /// A stored row that lacks it.
+    /// A stored row that lacks the scores.
     StoredRow(RowKey),
-    /// The reasons of a row of this map.
+    /// A row of this map that is owed the reasons for a score.
     Reasons(MapId),
-    /// An operation that waits for its processor.
+    /// An operation that waits for the output of its entry processor.
     Invocation(OpId),
 }
 
-/// The requests that are valid. A result under any other ticket is stale and dropped.
+/// The requests of a primary that are valid. A result under any other ticket is stale, and is dropped.
 #[derive(Debug)]
 pub(crate) struct ScoreRequests {
     epoch: Epoch,
+    /// The nonce of the next ticket.
     next: u64,
+    /// The requesters by the nonce of their ticket.
     in_flight: IntMap<u64, Requester>,
 }
 
@@ -61,9 +72,13 @@ impl ScoreRequests {
         ticket
     }
 
-    /// The requester of a result. A ticket is valid for one result.
+    /// Takes the requester for a result that has arrived. Returns `None` if the ticket is not valid. A ticket
+    /// is valid for one result only.
     pub(crate) fn redeem(&mut self, ticket: Ticket) -> Option<Requester> {
-        if ticket.epoch != self.epoch { None } else { self.in_flight.remove(&ticket.nonce) }
+        if ticket.epoch != self.epoch {
+            return None;
+        }
+        self.in_flight.remove(&ticket.nonce)
     }
 
     /// Whether the result of a request is still wanted.
@@ -79,7 +94,7 @@ impl ScoreRequests {
         }
     }
 
-    /// The score requests of parked writes.
+    /// The score requests of the writes that wait, each with its write.
     pub(crate) fn of_operations(&self) -> impl Iterator<Item = (Ticket, OpId)> {
         self.in_flight.iter().filter_map(|(nonce, requester)| match requester {
             Requester::Operation(id) => Some((Ticket { epoch: self.epoch, nonce: *nonce }, *id)),
@@ -87,7 +102,7 @@ impl ScoreRequests {
         })
     }
 
-    /// Invalidates the requests whose results have not come.
+    /// Invalidates the requests of a row whose results have not come.
     pub(crate) fn cancel(&mut self, scores: &ScoreSet) {
         if Mutant::TakesStaleScores.is_on() {
             return;
@@ -103,60 +118,75 @@ impl ScoreRequests {
 /// The state of one binding's scores.
 #[derive(Debug)]
 enum ScoreSlot {
-    /// Not requested yet.
+    /// They are not requested yet.
     Waiting,
     Requested(Ticket),
     Computed(Scores),
+    /// The request has failed or timed out. Another attempt may succeed.
     Missing,
     /// The model cannot take the row, for this reason.
     Refused(String),
 }
 
-/// The scores of one row, by binding. They are requested in *stages*: a binding waits for those whose scores
-/// it reads (rule 102).
+/// The scores of one row, by binding.
 #[derive(Debug, Default)]
 pub(crate) struct ScoreSet {
+    /// In topological order: each binding follows those whose scores it reads.
     slots: SmallVec<[(Arc<Compiled>, ScoreSlot); 1]>,
 }
 
 impl ScoreSet {
-    /// The bindings that are to score a row, in topological order. None is requested yet.
+    /// A set for the bindings that are to score a row, given in topological order. None is requested yet.
     pub(crate) fn of<'a>(bindings: impl Iterator<Item = &'a Arc<Compiled>>) -> Self {
         ScoreSet { slots: bindings.map(|binding| (binding.clone(), ScoreSlot::Waiting)).collect() }
     }
 
-    /// All its bindings.
+    /// All bindings of the set.
     pub(crate) fn bindings(&self) -> impl Iterator<Item = &Arc<Compiled>> {
         self.slots.iter().map(|(binding, _)| binding)
     }
 
-    /// The bindings that can be requested now. One whose earlier score has failed never can, and stays
-    /// [missing](Self::missing).
+    /// The bindings that can be requested now. If the request for an earlier score has failed, a later
+    /// binding never can, and stays [missing](Self::missing).
     pub(crate) fn next_stage(&self) -> impl Iterator<Item = &Arc<Compiled>> {
-        (0..self.slots.len()).filter(|at| self.is_ready(*at)).map(|at| &self.slots[at].0)
+        (0..self.slots.len()).filter(|index| self.is_ready(*index)).map(|index| &self.slots[index].0)
     }
 
-    /// The time that the current stage has, or else the [next](Self::next_stage), in microseconds from the
-    /// start of the first; none if there is no such stage. A stage lasts as long as one of its unanswered
-    /// bindings is within its own deadline, which follows the longest deadline of each earlier stage.
+    /// The deadline of the stage in flight, or else of the [next](Self::next_stage) one, in microseconds from
+    /// the start of the first stage. `None` if there is no such stage.
+    ///
+    /// A stage lasts as long as one of its unanswered bindings is within its own deadline.
     pub(crate) fn stage_deadline_us(&self) -> Option<u64> {
         let stages = self.stages();
-        let longest_us = |stage| {
-            let bindings = self.bindings().zip(&stages).filter(|(_, of)| **of == stage);
-            bindings.map(|(binding, _)| binding.deadline_us).max().unwrap_or(0)
-        };
-        let total_us = |at: usize| {
-            (0..stages[at]).map(longest_us).fold(self.slots[at].0.deadline_us, u64::saturating_add)
-        };
-        let is_requested = |at: &usize| matches!(self.slots[*at].1, ScoreSlot::Requested(_));
-        let current = (0..stages.len()).filter(is_requested).map(total_us).max();
-        current.or_else(|| (0..stages.len()).filter(|at| self.is_ready(*at)).map(total_us).max())
+        let deadline_us = |index: usize| self.total_deadline_us(index, &stages);
+
+        let requested =
+            (0..stages.len()).filter(|index| matches!(self.slots[*index].1, ScoreSlot::Requested(_)));
+        if let Some(latest_us) = requested.map(deadline_us).max() {
+            return Some(latest_us);
+        }
+        (0..stages.len()).filter(|index| self.is_ready(*index)).map(deadline_us).max()
     }
 
-    /// The stage of each binding, from 0.
+    /// The deadline of the binding at `index`, counted from the start of the first stage: its own, plus the
+    /// longest one of each earlier stage.
+    fn total_deadline_us(&self, index: usize, stages: &[usize]) -> u64 {
+        let (binding, _) = &self.slots[index];
+        let mut total_us = binding.deadline_us;
+        for earlier_stage in 0..stages[index] {
+            let members = self.bindings().zip(stages).filter(|(_, stage)| **stage == earlier_stage);
+            let longest_us = members.map(|(member, _)| member.deadline_us).max().unwrap_or(0);
+            total_us = total_us.saturating_add(longest_us);
+        }
+        total_us
+    }
+
+    /// The stage of each binding: 0 if it reads no score of the set, and otherwise the one after the last
+    /// stage that it reads from.
     fn stages(&self) -> SmallVec<[usize; 2]> {
         let mut stages = SmallVec::<[usize; 2]>::new();
         for binding in self.bindings() {
+            // `stages` covers only the bindings before this one so far, which include all that it reads from.
             let earlier =
                 self.bindings().zip(&stages).filter(|(earlier, _)| binding.score_from(earlier).is_some());
             stages.push(earlier.map(|(_, stage)| stage + 1).max().unwrap_or(0));
@@ -164,40 +194,48 @@ impl ScoreSet {
         stages
     }
 
-    /// Requests the [next stage](Self::next_stage) through `issue`.
+    /// Requests the [next stage](Self::next_stage). `issue` makes the request of one binding, and returns its
+    /// ticket.
     pub(crate) fn request_stage(&mut self, mut issue: impl FnMut(&Arc<Compiled>) -> Ticket) {
-        for at in 0..self.slots.len() {
-            if self.is_ready(at) {
-                self.slots[at].1 = ScoreSlot::Requested(issue(&self.slots[at].0));
+        for index in 0..self.slots.len() {
+            if self.is_ready(index) {
+                let (binding, slot) = &mut self.slots[index];
+                *slot = ScoreSlot::Requested(issue(binding));
             }
         }
     }
 
+    /// Whether the binding at `index` is not requested yet, and all earlier scores that it reads are computed
+    /// or refused.
     #[inline]
-    fn is_ready(&self, at: usize) -> bool {
-        let (binding, slot) = &self.slots[at];
-        matches!(slot, ScoreSlot::Waiting)
-            && (binding.score_inputs.is_empty()
-                || self.missing().all(|earlier| binding.score_from(earlier).is_none()))
+    fn is_ready(&self, index: usize) -> bool {
+        let (binding, slot) = &self.slots[index];
+        if !matches!(slot, ScoreSlot::Waiting) {
+            return false;
+        }
+        binding.score_inputs.is_empty() || self.missing().all(|earlier| binding.score_from(earlier).is_none())
     }
 
-    /// The binding that a ticket was issued for.
+    /// The binding whose request in flight has this ticket.
     pub(crate) fn binding(&self, ticket: Ticket) -> Option<&Arc<Compiled>> {
-        let mut slots = self.slots.iter();
-        slots
-            .find(|(_, slot)| matches!(slot, ScoreSlot::Requested(requested) if *requested == ticket))
-            .map(|(binding, _)| binding)
+        self.slots.iter().find_map(|(binding, slot)| match slot {
+            ScoreSlot::Requested(requested) if *requested == ticket => Some(binding),
+            _ => None,
+        })
     }
 
-    /// Stores the result of a request; none if it failed.
+    /// Stores the result of a request. `None` stands for a failure after which another attempt may succeed.
     pub(crate) fn resolve(&mut self, ticket: Ticket, scores: Option<Scores>) {
         self.fill(ticket, scores.map_or(ScoreSlot::Missing, ScoreSlot::Computed));
     }
 
     /// Ends the current stage: its unanswered requests count as failed.
     pub(crate) fn end_stage(&mut self) {
-        let unanswered = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)));
-        unanswered.for_each(|(_, slot)| *slot = ScoreSlot::Missing);
+        for (_, slot) in &mut self.slots {
+            if matches!(slot, ScoreSlot::Requested(_)) {
+                *slot = ScoreSlot::Missing;
+            }
+        }
     }
 
     /// Notes that the model cannot take the row, so that it is not tried again.
@@ -207,8 +245,11 @@ impl ScoreSet {
 
     /// Refuses the row for a binding that has not been requested.
     pub(crate) fn refuse_unasked(&mut self, id: BindingId, error: &Error) {
-        let slots = self.slots.iter_mut().filter(|(binding, _)| binding.id == id);
-        slots.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
+        for (binding, slot) in &mut self.slots {
+            if binding.id == id {
+                *slot = ScoreSlot::Refused(error.message.to_string());
+            }
+        }
     }
 
     /// Forgets the bindings whose scores the row has from elsewhere.
@@ -216,28 +257,29 @@ impl ScoreSet {
         self.slots.retain(|(binding, _)| !is_scored(binding.id));
     }
 
+    /// Puts a result into the slot that waits for this ticket, if there is one.
     fn fill(&mut self, ticket: Ticket, result: ScoreSlot) {
-        let is_of = |requested: &Ticket| *requested == ticket || Mutant::TakesStaleScores.is_on();
-        let mut slots = self.slots.iter_mut();
-        let found =
-            slots.find(|(_, slot)| matches!(slot, ScoreSlot::Requested(requested) if is_of(requested)));
-        if let Some((_, slot)) = found {
-            *slot = result;
+        for (_, slot) in &mut self.slots {
+            if let ScoreSlot::Requested(requested) = slot
+                && (*requested == ticket || Mutant::TakesStaleScores.is_on())
+            {
+                *slot = result;
+                return;
+            }
         }
     }
 
-    /// Whether all requests have been answered.
+    /// Whether no request is in flight. A further stage may still have to be requested.
     pub(crate) fn is_complete(&self) -> bool {
         !self.slots.iter().any(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)))
     }
 
-    /// The bindings whose scores are yet to be computed.
+    /// The bindings whose scores are yet to be computed, whether they are waiting, in flight or have failed.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &Arc<Compiled>> {
-        let missing = self
-            .slots
-            .iter()
-            .filter(|(_, slot)| !matches!(slot, ScoreSlot::Computed(_) | ScoreSlot::Refused(_)));
-        missing.map(|(binding, _)| binding)
+        self.slots.iter().filter_map(|(binding, slot)| match slot {
+            ScoreSlot::Waiting | ScoreSlot::Requested(_) | ScoreSlot::Missing => Some(binding),
+            ScoreSlot::Computed(_) | ScoreSlot::Refused(_) => None,
+        })
     }
 
     /// The bindings whose models have refused the row.
@@ -246,11 +288,19 @@ impl ScoreSet {
         refused.map(|(binding, _)| binding)
     }
 
-    /// Whether a later binding takes scores of this one from the set, and a stored row has other ones.
-    pub(crate) fn has_passed_on_other(&self, earlier: &Compiled, stored: RowRef<'_>) -> bool {
-        let mut scores = self.computed().filter(|(of, _)| of.id == earlier.id).flat_map(|(_, scores)| scores);
-        self.bindings().any(|later| later.score_from(earlier).is_some())
-            && scores.any(|score| !score.value.scalar().is_identical(stored.value(score.column)))
+    /// Whether a later binding of the set reads the scores that the set has computed for `earlier`, and a
+    /// `stored` row has different ones.
+    ///
+    /// A write must then not keep the stored scores, or its later scores would not follow from them.
+    pub(crate) fn conflicts_with_stored(&self, earlier: &Compiled, stored: RowRef<'_>) -> bool {
+        let is_read = self.bindings().any(|later| later.score_from(earlier).is_some());
+        if !is_read {
+            return false;
+        }
+        self.computed()
+            .filter(|(binding, _)| binding.id == earlier.id)
+            .flat_map(|(_, scores)| scores)
+            .any(|score| !score.value.scalar().is_identical(stored.value(score.column)))
     }
 
     /// The scores that have come.
@@ -261,8 +311,8 @@ impl ScoreSet {
         })
     }
 
-    /// Puts the scores that have come into a row, and null for those that were refused, with other values by
-    /// column.
+    /// Puts the scores that have come into a row, and null for those that were refused. The same edit sets
+    /// the `others`, which are values with the indices of their columns.
     pub(crate) fn fill_row(
         &self,
         map: &MapView,
@@ -270,44 +320,53 @@ impl ScoreSet {
         others: &[(usize, Scalar<'_>)],
     ) -> Result<(), Error> {
         let Some(schema) = map.map.schema() else { return Ok(()) };
+
         let mut values = SmallVec::<[_; 4]>::new();
         for (_, scores) in self.computed() {
-            scores.iter().for_each(|score| values.push((score.column, score.value.scalar())));
+            for score in scores {
+                values.push((score.column, score.value.scalar()));
+            }
         }
         for binding in self.refused() {
             values.extend(binding.outputs.iter().map(|output| (output.column, Scalar::Null)));
         }
-        others.iter().for_each(|other| values.push(*other));
+        for other in others {
+            values.push(*other);
+        }
+
         row.set_all(schema, &values)
     }
 
-    /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. Scores that it cannot hold
-    /// become refusals.
+    /// Like [`fill_row`](Self::fill_row), for a row that is stored in any case. If the row cannot hold the
+    /// scores, as when they make it too long, they all become refusals.
     pub(crate) fn fill_row_or_refuse(
         &mut self,
         map: &MapView,
         row: &mut Draft,
         others: &[(usize, Scalar<'_>)],
     ) {
-        if let Err(error) = self.fill_row(map, row, others) {
-            let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
-            computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
-            let _ = self.fill_row(map, row, others);
+        let Err(error) = self.fill_row(map, row, others) else { return };
+
+        for (_, slot) in &mut self.slots {
+            if matches!(slot, ScoreSlot::Computed(_)) {
+                *slot = ScoreSlot::Refused(error.message.to_string());
+            }
         }
+        let _ = self.fill_row(map, row, others);
     }
 
-    /// The [lineage](Self::lineage) to store with a complete packed row: marked where the row is owed
-    /// reasons.
+    /// The [lineage](Self::lineage) to store with a complete packed row. It flags the scores for which the
+    /// row is owed reasons.
     pub(crate) fn marked_lineage<'a>(
         &'a self,
         map: &MapView,
         key: &[u8],
         row: &[u8],
     ) -> impl Iterator<Item = Lineage<'a>> {
-        self.lineage().map(|from| map.mark_reasons(from, key, row))
+        self.lineage().map(|entry| map.mark_reasons(entry, key, row))
     }
 
-    /// The lineage of the scores that have come, or were refused.
+    /// The entries for the row's lineage, one for each binding that has scored or refused it.
     pub(crate) fn lineage(&self) -> impl Iterator<Item = Lineage<'_>> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
             ScoreSlot::Computed(_) => {

@@ -1,4 +1,5 @@
-//! The reasons why the scores of a row are null.
+//! Tells why the scores of a stored row are null. Replies show the [`Cause`] to the client, who needs to know
+//! whether to wait, to correct the row, or to run a job.
 
 use embergrid_base::row::{RowRef, enrichment::ContextStatus};
 
@@ -52,23 +53,23 @@ impl<'a> Cause<'a> {
 }
 
 impl MapView {
-    /// The bindings whose scores are null in a row of this map.
+    /// The bindings whose scores are null in a row of this map, each with the cause.
     pub fn unscored<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = Unscored<'a>> {
         self.bindings
             .iter()
             .filter_map(|binding| Some(Unscored { binding, cause: self.cause(binding, record)? }))
     }
 
-    /// Whether a row was loaded as history and awaits its replay. Nothing scores it before.
+    /// Whether a row was loaded as history, and still waits for the job that computes its context. Nothing
+    /// scores it before that.
     pub fn is_pending(&self, record: &Record) -> bool {
-        self.enricher.as_ref().is_some_and(|enricher| {
-            let row = RowRef::trusted(&enricher.schema, record.value());
-            row.is_ok_and(|row| enricher.status(row) == Some(ContextStatus::Pending))
-        })
+        let Some(enricher) = &self.enricher else { return false };
+        let Ok(row) = RowRef::trusted(&enricher.schema, record.value()) else { return false };
+        enricher.status(row) == Some(ContextStatus::Pending)
     }
 
-    /// The names of a binding's columns that are null in a row. The others hold scores of a former
-    /// definition.
+    /// The names of a binding's columns that are null in a row. Even if the binding has not scored the row,
+    /// its other columns may hold the scores of a former definition.
     pub fn null_columns<'a>(
         &'a self,
         binding: &'a Compiled,
@@ -76,22 +77,31 @@ impl MapView {
     ) -> impl Iterator<Item = &'a str> {
         let row = self.map.schema().and_then(|schema| RowRef::trusted(schema, record.value()).ok());
         binding.outputs.iter().filter_map(move |output| {
-            let row = row.filter(|row| row.is_null(output.column))?;
+            let row = row?;
+            if !row.is_null(output.column) {
+                return None;
+            }
             Some(row.schema().columns().get(output.column)?.name.as_str())
         })
     }
 
+    /// The reason why a row lacks the scores of a binding. `None` if it has them.
     fn cause<'a>(&self, binding: &Compiled, record: &'a Record) -> Option<Cause<'a>> {
-        if let Some(from) = record.lineage_of(binding.id) {
-            return from.refusal.map(Cause::Refused);
+        // The row's lineage has an entry for each binding that has scored or refused it.
+        if let Some(entry) = record.lineage_of(binding.id) {
+            return entry.refusal.map(Cause::Refused);
         }
         if self.is_pending(record) {
             return Some(Cause::AwaitingBackfill);
         }
+
         // The columns may hold the scores of a binding that this one has replaced.
         let row = RowRef::trusted(self.map.schema()?, record.value()).ok()?;
-        let is_null = binding.outputs.iter().any(|output| row.is_null(output.column));
+        if binding.outputs.iter().all(|output| !row.is_null(output.column)) {
+            return None;
+        }
+
         let is_owed = record.unscored() && !is_settled(binding, record);
-        is_null.then_some(if is_owed { Cause::Pending } else { Cause::BeforeBinding })
+        Some(if is_owed { Cause::Pending } else { Cause::BeforeBinding })
     }
 }

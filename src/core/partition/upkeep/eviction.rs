@@ -1,7 +1,9 @@
 //! Eviction: a primary removes rows of a cache to free memory on a full node, or to keep the cache within its
-//! `max_memory`. Backups get the removals through the log.
+//! `max_memory`. A cache is a map whose rows may be evicted.
 //!
-//! The [worker](crate::worker) chooses how much is evicted, and in which partitions.
+//! The [worker](crate::worker) chooses how much is evicted, and in which partitions. This file chooses the
+//! rows, by sampling: the store proposes random candidates, and prefers those that are seldom read. One log
+//! entry removes them, so backups evict the same rows.
 
 use embergrid_types::{MapId, Seq};
 
@@ -15,14 +17,14 @@ use crate::{
     store::Record,
 };
 
-/// Rows that one entry removes at most.
+/// The most rows that one log entry removes.
 const MAX_EVICTED: usize = 256;
-/// And bytes, but for its last row: the entry carries the rows to the backups.
+/// The bytes of rows at which an entry is full, because it carries the rows to the backups.
 const MAX_EVICTED_BYTES: u64 = 256 << 10;
-/// An entry removes at most one in so many rows of a cache, or a single one: else those that are often read
-/// would go too.
+/// An entry removes at most one in this many rows of a cache, rounded up. Otherwise the rows that are often
+/// read would go too.
 const ROWS_PER_EVICTED: usize = 32;
-/// Candidates that are looked at for each row: some are removed already, or in use.
+/// The candidates that are drawn for each row to evict, since some are removed already, or in use.
 const TRIES: usize = 4;
 
 /// Asks a primary to evict rows.
@@ -30,7 +32,7 @@ const TRIES: usize = 4;
 pub struct Eviction {
     /// The cache to evict from. By default it is the largest one of the partition.
     pub map: Option<MapId>,
-    /// The bytes that are wanted. One eviction may free fewer, or a row more.
+    /// The bytes to free. One eviction may free fewer, or exceed them by its last row.
     pub bytes: u64,
     /// Rows that were written by this entry or later are spared: the eviction frees memory for them.
     pub spares_from: Seq,
@@ -54,9 +56,11 @@ impl WritePath<'_> {
         let Some(map) = caches.max_by_key(|map| store.bytes_of(*map)) else {
             return Evicted::default();
         };
+
         let victims = self.victims(map, eviction);
-        let evicted =
-            Evicted { rows: victims.len(), bytes: victims.iter().map(|row| row.size() as u64).sum() };
+        let bytes = victims.iter().map(|row| row.size() as u64).sum();
+        let evicted = Evicted { rows: victims.len(), bytes };
+
         if !victims.is_empty() {
             let changes = victims.into_iter().map(|old| Change::Evict { map, old }).collect();
             self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
@@ -64,33 +68,44 @@ impl WritePath<'_> {
         evicted
     }
 
+    /// Chooses the rows of a cache that the next log entry removes.
     fn victims(&self, map: MapId, eviction: Eviction) -> Vec<Record> {
         let store = &self.log.state.store;
-        let most = store.len(map).div_ceil(ROWS_PER_EVICTED).min(MAX_EVICTED);
-        // Replicas receive the chosen rows, so the choice need not be reproducible.
-        let first = self.log.next_seq().0.wrapping_mul((MAX_EVICTED * TRIES) as u64);
-        let candidates = (0..(most * TRIES) as u64)
-            .map_while(|attempt| store.eviction_candidate(map, first.wrapping_add(attempt)))
-            .filter_map(|candidate| self.evictable(map, &candidate))
-            .filter(|row| row.row_version().0 < eviction.spares_from.0);
+        let max_rows = store.len(map).div_ceil(ROWS_PER_EVICTED).min(MAX_EVICTED);
+        let wanted_bytes = eviction.bytes.min(MAX_EVICTED_BYTES);
+
+        // The seq of the next entry gives each eviction its own range of numbers to draw candidates with.
+        // Replicas receive the chosen rows, so they need not be able to reproduce the choice.
+        let seed = self.log.next_seq().0.wrapping_mul((MAX_EVICTED * TRIES) as u64);
+
         let mut victims: Vec<Record> = Vec::new();
-        let mut freed: u64 = 0;
-        for row in candidates {
+        let mut freed_bytes: u64 = 0;
+        for attempt in 0..(max_rows * TRIES) as u64 {
+            let Some(candidate) = store.eviction_candidate(map, seed.wrapping_add(attempt)) else { break };
+            let Some(row) = self.evictable(map, &candidate) else { continue };
+            if row.row_version().0 >= eviction.spares_from.0 {
+                continue;
+            }
+
+            // The same row may be drawn twice.
             if victims.iter().all(|victim| victim.key() != row.key()) {
-                freed += row.size() as u64;
+                freed_bytes += row.size() as u64;
                 victims.push(row);
             }
-            if freed >= eviction.bytes.min(MAX_EVICTED_BYTES) || victims.len() == most {
+            if freed_bytes >= wanted_bytes || victims.len() == max_rows {
                 break;
             }
         }
         victims
     }
 
-    /// The latest version of a row, unless it is removed already or an operation holds its key.
+    /// The latest version of a committed row, including uncommitted changes. `None` if it is removed already,
+    /// or an operation holds the lock of its key.
     pub(crate) fn evictable(&self, map: MapId, candidate: &Record) -> Option<Record> {
         let hash = self.log.state.store.hash(candidate.key());
-        let is_free = self.table.locks.is_free(MapKeyHash::of(map, hash));
-        self.log.latest(map, hash, candidate.key()).filter(|_| is_free)
+        if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
+            return None;
+        }
+        self.log.latest(map, hash, candidate.key())
     }
 }

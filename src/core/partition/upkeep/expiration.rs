@@ -1,4 +1,9 @@
-//! Row expiry: a row disappears through an entry of the log, never by a reader's clock (rules 24 and 108).
+//! Expires the rows whose time to live has ended (protocol rules 24 and 108).
+//!
+//! A row disappears through an entry of the log, never by the clock of a reader, so all replicas agree on it.
+//! Expiry times are in *partition time*, the time of day that the entries carry. On each tick, the primary
+//! takes the rows that are due from its expiry queue, and appends an entry for each. The queue holds only the
+//! earliest rows of each shard, and is refilled by scanning a shard.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{MapId, Timestamp};
@@ -11,17 +16,18 @@ use crate::{
     store::Record,
 };
 
-/// Rows that expire in one tick at most, so that a tick stays short.
+/// The most rows that expire in one tick, so that a tick stays short.
 const EXPIRED_PER_TICK: usize = 256;
-/// When to try again to expire a row whose key is locked.
+/// The delay before the next attempt to expire a row whose key is locked, in milliseconds.
 const LOCKED_RETRY_MS: i64 = 50;
 
-/// Expires the rows that are due.
+/// The parts of a primary that expire rows.
 pub(crate) struct Expiration<'a> {
     pub(crate) path: WritePath<'a>,
 }
 
 impl Expiration<'_> {
+    /// Expires the rows that are due, up to the limits for one tick.
     pub(crate) fn expire_due(&mut self, effects: &mut Vec<Effect>) {
         let log = &mut self.path.log;
         log.follow_time_back();
@@ -37,6 +43,7 @@ impl Expiration<'_> {
         loop {
             for (map, due) in self.path.log.maintenance.expiry.take_due(now, rows_left) {
                 rows_left -= 1;
+                // The queue names a row by the hash of its key, and keys may collide.
                 for row in self.path.log.state.store.find_by_hash(map, due.hash) {
                     self.expire(map, due, &row, now, effects);
                 }
@@ -51,19 +58,23 @@ impl Expiration<'_> {
         }
     }
 
-    /// Expires a committed row, unless its latest version has another time or an operation holds its key.
+    /// Expires a committed row that the queue has found due.
     fn expire(&mut self, map: MapId, due: Due, row: &Record, now: Timestamp, effects: &mut Vec<Effect>) {
         let WritePath { log, table, .. } = &mut self.path;
-        let Some(old) = log.latest(map, due.hash, row.key()) else { return };
-        if old.expires_at().is_none_or(|at| at > now) && !Mutant::ExpiresAnyway.is_on() {
+
+        // Since it was queued, the row may have been removed, or written with another expiry time.
+        let Some(latest) = log.latest(map, due.hash, row.key()) else { return };
+        let is_due = latest.expires_at().is_some_and(|expires_at| expires_at <= now);
+        if !is_due && !Mutant::ExpiresAnyway.is_on() {
             return;
         }
 
+        // A write that holds the lock of the key was resolved over this row, so the row has to stay for now.
         if table.locks.is_free(MapKeyHash::of(map, due.hash)) || Mutant::ExpiresBusyRows.is_on() {
-            self.path.append_expiry(map, old, effects);
+            self.path.append_expiry(map, latest, effects);
         } else {
-            let at = Timestamp(now.0.saturating_add(LOCKED_RETRY_MS));
-            log.maintenance.expiry.push(map, Due { at, ..due }, &log.state.store, now);
+            let retry_at = Timestamp(now.0.saturating_add(LOCKED_RETRY_MS));
+            log.maintenance.expiry.push(map, Due { at: retry_at, ..due }, &log.state.store, now);
         }
     }
 }

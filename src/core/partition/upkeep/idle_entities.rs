@@ -1,7 +1,10 @@
 //! Drops the window states of idle entities, through entries of the log (protocol rule 33).
 //!
-//! The window states are swept shard by shard. An expiry queue, as rows have, would take a third of their
-//! memory again.
+//! A window state summarizes the recent events of one entity, such as a card. It has an expiry time, which
+//! every event moves on. After that time, no event that arrives on time could read anything of it.
+//!
+//! The primary finds the expired states by a slow sweep, one shard in each step. An expiry queue, as rows
+//! have, would add a third to their memory.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::WindowState;
@@ -15,19 +18,19 @@ use crate::{
         },
         messages::effect::Effect,
         replica::{
-            entry::Change,
+            entry::{Change, Changes},
             window_states::{Definition, Fold, WindowChange},
         },
     },
     store::Record,
 };
 
-/// Window states that are dropped in one tick at most, so that a tick stays short.
+/// The most window states that are dropped in one tick, so that a tick stays short.
 const DROPPED_PER_TICK: usize = 256;
-/// The pause before the next of them.
+/// The pause before the next step while a shard has more window states to drop, in microseconds.
 const DROP_PAUSE_US: u64 = 1_000;
 
-/// Takes the next step of a sweep that is due.
+/// Takes the next step of one sweep that is due, if there is any.
 pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     let now_us = log.env.now.mono_us;
     let now = log.partition_time();
@@ -35,39 +38,55 @@ pub(crate) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
         return;
     };
     let map = sweep.map;
+
+    // The next shard is searched once the idle states of the previous one are gone. Past the last shard, the
+    // sweep starts over.
     if sweep.idle.is_empty() {
-        let window_states = log.state.store.shard(map.window_states(), sweep.shard);
-        sweep.shard = if window_states.is_some() { sweep.shard + 1 } else { 0 };
-        let definition = log.head.definitions.get(&map);
-        let is_idle = |window_state: &&Record| {
-            definition.is_some_and(|definition| is_idle(window_state, definition, now))
+        let shard = log.state.store.shard(map.window_states(), sweep.shard);
+        sweep.shard = if shard.is_some() { sweep.shard + 1 } else { 0 };
+        sweep.idle = match (shard, log.head.definitions.get(&map)) {
+            (Some(states), Some(definition)) => {
+                states.iter().filter(|state| is_idle(state, definition, now)).cloned().collect()
+            }
+            _ => Vec::new(),
         };
-        sweep.idle = window_states.iter().flatten().filter(is_idle).cloned().collect();
     }
-    let idle = sweep.idle.split_off(sweep.idle.len().saturating_sub(DROPPED_PER_TICK));
-    sweep.next_us = now_us + if sweep.idle.is_empty() { sweep.pause_us } else { DROP_PAUSE_US };
-    let changes = idle.into_iter().filter_map(|window_state| admit_drop(log, map, window_state)).collect();
-    let entry = NewEntry { changes, ..NewEntry::default() };
-    if !entry.changes.is_empty() {
-        log.append(entry, effects);
+
+    let batch = sweep.idle.split_off(sweep.idle.len().saturating_sub(DROPPED_PER_TICK));
+    let pause_us = if sweep.idle.is_empty() { sweep.pause_us } else { DROP_PAUSE_US };
+    sweep.next_us = now_us + pause_us;
+
+    let mut changes = Changes::new();
+    for window_state in batch {
+        if let Some(change) = admit_drop(log, map, window_state) {
+            changes.push(change);
+        }
+    }
+    if !changes.is_empty() {
+        log.append(NewEntry { changes, ..NewEntry::default() }, effects);
     }
 }
 
-/// Whether no event on time can read a window state any more. One from before the lateness was raised is kept
-/// so much longer.
+/// Whether no event that arrives on time can read a window state any more.
 fn is_idle(window_state: &Record, definition: &Definition, now: Timestamp) -> bool {
+    // The lateness is the time by which an event may lag behind its entity's newest. If it has been raised
+    // since the state got its expiry time, the state is kept that much longer.
     let shortfall_ms = WindowState(window_state.value()).lateness_shortfall_ms(&definition.layout);
-    window_state.expires_at() <= Some(Timestamp(now.0.saturating_sub(shortfall_ms)))
-        || Mutant::DropsActiveEntities.is_on()
+    let cutoff = Timestamp(now.0.saturating_sub(shortfall_ms));
+    window_state.expires_at() <= Some(cutoff) || Mutant::DropsActiveEntities.is_on()
 }
 
-/// The change that drops a window state; none if the entity has had an event since it was found idle.
+/// The change that drops a window state. `None` if the entity has had an event since it was found idle,
+/// whether committed or not.
 fn admit_drop(log: &mut LogWriter<'_>, map: MapId, window_state: Record) -> Option<Change> {
-    let is_pending = log.head.entities.queue(map, window_state.key()).is_some();
-    if is_pending || !committed(&log.state.store, map, window_state.key())?.same(&window_state) {
+    let entity = window_state.key();
+    let is_pending = log.head.entities.queue(map, entity).is_some();
+    if is_pending || !committed(&log.state.store, map, entity)?.same(&window_state) {
         return None;
     }
-    let change = WindowChange::Drop(Record::of(window_state.key(), &[]));
+
+    // The drop is registered as uncommitted, so that the next event of the entity begins with an empty state.
+    let change = WindowChange::Drop(Record::of(entity, &[]));
     let definition = log.head.definition(map).ok()?;
     log.head.entities.admit(map, Fold::new(Some(window_state), change.clone(), definition));
     Some(Change::Window { map, change })

@@ -1,8 +1,11 @@
-//! Idle expiry (`max_idle`): the primary sweeps a map shard by shard, and expires rows through the log (rule
-//! 24).
+//! Expires the rows that have not been read or written for their map's `max_idle` (protocol rule 24).
 //!
-//! Idle time is counted in steps of the sweep, which are at least a pause apart on the monotonic clock. So a
-//! stall or a jump of the time of day can only make a row expire later.
+//! The primary sweeps such a map in a circle, one shard in each *step*. A step raises the *age* of every row
+//! in the shard, and an access resets it. A row whose age exceeds the sweep's `max_age` is idle, and is
+//! expired by an entry of the log.
+//!
+//! Idle time is thus counted in steps, which are at least a pause apart on the monotonic clock. So a stall or
+//! a jump of the time of day can only make a row expire later.
 
 use embergrid_types::MapId;
 
@@ -15,12 +18,13 @@ use crate::{
     store::SHARDS,
 };
 
-/// Rows of a map that expire in one tick at most, so that a tick stays short.
+/// The most rows of a map that expire in one tick, so that a tick stays short.
 const EXPIRED_PER_TICK: usize = 256;
 
 impl IdleRows {
     /// Takes the steps that are due, and expires the rows that they find.
     pub(crate) fn sweep(path: &mut WritePath<'_>, effects: &mut Vec<Effect>) {
+        // The sweeps are taken out of `path` for the loop, which borrows all of it.
         let mut sweeps = std::mem::take(&mut path.log.maintenance.idle_rows);
         for (map, sweep) in &mut sweeps.0 {
             sweep.step(*map, path);
@@ -31,6 +35,7 @@ impl IdleRows {
 }
 
 impl RowSweep {
+    /// Ages the rows of the next shard, if that is due and the idle rows of the previous shard are gone.
     fn step(&mut self, map: MapId, path: &WritePath<'_>) {
         let now_us = path.log.env.now.mono_us;
         if self.idle.is_empty() && self.next_step_us <= now_us {
@@ -40,17 +45,21 @@ impl RowSweep {
         }
     }
 
-    /// Expires idle rows, except those that were accessed since the step, or are being written.
+    /// Expires some of the rows that were found idle.
     fn expire(&mut self, map: MapId, path: &mut WritePath<'_>, effects: &mut Vec<Effect>) {
-        for row in self.idle.drain(self.idle.len().saturating_sub(EXPIRED_PER_TICK)..) {
+        let batch_start = self.idle.len().saturating_sub(EXPIRED_PER_TICK);
+        for row in self.idle.drain(batch_start..) {
+            // A row stays if it has been accessed since the step, or if a write of it is waiting or
+            // uncommitted.
             let store = &path.log.state.store;
             if store.age(map, store.hash(row.key())) > self.max_age
-                && let Some(old) = path.evictable(map, &row)
-                && old.row_version() == row.row_version()
+                && let Some(latest) = path.evictable(map, &row)
+                && latest.row_version() == row.row_version()
             {
-                path.append_expiry(map, old, effects);
+                path.append_expiry(map, latest, effects);
             }
         }
+
         if self.idle.is_empty() {
             self.idle.shrink_to_fit();
         }

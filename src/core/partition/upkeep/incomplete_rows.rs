@@ -1,7 +1,9 @@
-//! A new primary's search for the rows that lack a score or its reasons (protocol rules 23 and 79).
+//! A new primary's search for *incomplete* rows: those that lack a score, or the reasons that explain one
+//! (protocol rules 23 and 79).
 //!
-//! The store counts such rows, so only the maps that have any are scanned. The primary serves meanwhile, and
-//! scans about one shard in a tick. Rows that are written in the meantime enter the queues as usual.
+//! The queues of this work were lost with the previous primary, but the rows carry flags. The store counts
+//! the flagged rows, so only the maps that have any are scanned. The primary serves meanwhile, and scans
+//! about one shard in a tick. Rows that are written in the meantime enter the queues as usual.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId};
@@ -13,7 +15,7 @@ use crate::{
 };
 
 impl IncompleteRows {
-    /// Scans the next shards, and queues the rows that it finds.
+    /// Scans as many shards as one tick allows, and queues the incomplete rows in them.
     pub(crate) fn scan(path: &mut WritePath<'_>) {
         let mut budget = ScanBudget::default();
         while !budget.is_spent()
@@ -32,6 +34,7 @@ impl IncompleteRows {
             });
             budget.spend(visited);
 
+            // The scan sees committed rows only. An uncommitted entry may have replaced or removed one.
             for committed in found {
                 if let Some(latest) = path.log.latest_by_key(map, committed.key()) {
                     enqueue(path, map, &latest);
@@ -41,8 +44,7 @@ impl IncompleteRows {
     }
 }
 
-/// Queues the latest version of a row for what it lacks. A row that is queued already keeps its requests in
-/// flight.
+/// Queues the latest version of a row for its missing reasons and scores.
 fn enqueue(path: &mut WritePath<'_>, map: MapId, record: &Record) {
     let now_us = path.log.env.now.mono_us;
     let queues = &mut *path.log.maintenance;
@@ -50,6 +52,7 @@ fn enqueue(path: &mut WritePath<'_>, map: MapId, record: &Record) {
         queues.reasons.note(map, None, Some(record), now_us);
     }
 
+    // A row that is queued already is left alone, so that it keeps its requests in flight.
     let Ok(key) = Key::from_packed(record.key()) else { return };
     let row = (map, key);
     if record.unscored() && !queues.rescoring.contains(&row) && !Mutant::ForgetsDebts.is_on() {

@@ -1,9 +1,10 @@
 //! The limit of the background searches through stored rows, which keeps a tick short.
 
-/// Limits the rows that a search visits in one tick. A shard is scanned as a whole, so a large one has a tick
-/// to itself.
+/// Limits the rows that a search visits in one tick. The budget is checked only between shards, because a
+/// shard is scanned as a whole. So a large shard has a tick to itself.
 #[derive(Debug, Default)]
 pub(super) struct ScanBudget {
+    /// The cost of the scans so far, in rows.
     visited: usize,
 }
 
@@ -12,6 +13,7 @@ impl ScanBudget {
     /// The fixed cost of a scan, in rows.
     const ROWS_PER_SCAN: usize = 64;
 
+    /// Charges for the scan of a shard with this many rows.
     pub(super) fn spend(&mut self, rows: usize) {
         self.visited += rows + Self::ROWS_PER_SCAN;
     }

@@ -1,4 +1,9 @@
 //! The view of a map under the candidate revision of one of its bindings (protocol rule 80).
+//!
+//! During a rollout, a binding has a *candidate* revision beside its stable one. The map is then compiled a
+//! second time, as if the candidate had been promoted. As a *canary*, the candidate serves a share of the
+//! writes, which use that view throughout. As a *shadow* it serves none, and is only compared with the stable
+//! revision.
 
 use std::sync::Arc;
 
@@ -19,19 +24,22 @@ pub struct CandidateView {
     pub step: u32,
     /// The map as it would be after the promotion.
     pub view: Arc<MapView>,
-    /// The rows that it serves; none in shadow.
+    /// Selects the rows that it serves as a canary. `None` for a shadow.
     pub split: Option<TrafficSplit>,
 }
 
 impl CandidateView {
+    /// Compiles the candidate of a map. Returns `None` if none of its bindings has one.
     pub(crate) fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<Option<CandidateView>> {
         let found = catalog.bindings_of(map.id).find_map(|stable| Some((stable, stable.candidate.as_ref()?)));
         let Some((stable, candidate)) = found else { return Ok(None) };
+
+        let promoted = catalog.with_promoted(stable, &candidate.binding);
         Ok(Some(CandidateView {
             name: stable.name.as_str().into(),
             revision: candidate.binding.revision,
             step: candidate.step,
-            view: Arc::new(MapView::compile(&catalog.with_promoted(stable, &candidate.binding), map)?),
+            view: Arc::new(MapView::compile(&promoted, map)?),
             split: TrafficSplit::compile(candidate, map)?,
         }))
     }

@@ -1,5 +1,7 @@
-//! The definitions that a [`MapView`](super::MapView) is compiled from. While they stay the same, later views
-//! share it.
+//! The definitions that a [`MapView`](super::MapView) is compiled from.
+//!
+//! Most changes of the catalog leave most maps alone. So each compiled map remembers its [`Dependencies`],
+//! and the next version of the view shares it while these compare as equal.
 
 use std::sync::Arc;
 
@@ -7,7 +9,8 @@ use embergrid_base::row::enrichment::Section;
 use embergrid_catalog::{Binding, Catalog, Map, ModelVersion};
 use embergrid_types::Result;
 
-/// Everything that compiling one map reads of a catalog.
+/// Everything in a catalog that the compilation of one map reads. If something is missing here, a change of
+/// it leaves an outdated view in use.
 #[derive(Debug, PartialEq)]
 pub(super) struct Dependencies {
     /// The cluster, which also fixes the number of partitions.
@@ -16,6 +19,7 @@ pub(super) struct Dependencies {
     maps: Vec<Arc<Map>>,
     /// The map's bindings, with their candidates.
     bindings: Vec<Arc<Binding>>,
+    /// The model versions that those bindings and candidates run.
     models: Vec<Arc<ModelVersion>>,
     /// The retired columns that hold the outcomes of decisions, according to the revision log.
     pub(super) retired_outcomes: Vec<usize>,
@@ -23,20 +27,26 @@ pub(super) struct Dependencies {
 
 impl Dependencies {
     pub(super) fn of(catalog: &Catalog, map: &Arc<Map>) -> Result<Self> {
-        // A retired lookup may name a dropped map.
+        // A lookup of a map that is not found is no error: a retired lookup may name a dropped map.
         let looked_up = map.enrichment.sections.iter().filter_map(|section| match section {
             Section::Lookup(lookup) => catalog.map(&lookup.map).ok(),
             Section::Windows(_) => None,
         });
         let latest = map.latest().and_then(|latest| catalog.map(&latest.map).ok());
-        let bindings = Vec::from_iter(catalog.bindings_of(map.id).cloned());
+
+        let bindings: Vec<_> = catalog.bindings_of(map.id).cloned().collect();
         let mut models = Vec::new();
         for binding in &bindings {
-            models.extend(catalog.model_of(binding)?.cloned());
-            if let Some(candidate) = &binding.candidate {
-                models.extend(catalog.model_of(&candidate.binding)?.cloned());
+            if let Some(model) = catalog.model_of(binding)? {
+                models.push(model.clone());
+            }
+            if let Some(candidate) = &binding.candidate
+                && let Some(model) = catalog.model_of(&candidate.binding)?
+            {
+                models.push(model.clone());
             }
         }
+
         Ok(Dependencies {
             cluster: catalog.cluster,
             maps: std::iter::once(map).chain(looked_up).chain(latest).cloned().collect(),

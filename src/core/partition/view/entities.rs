@@ -1,4 +1,9 @@
-//! The entities of a map, and the names of their features.
+//! The entities of a map, and the names of their features, for the calls that read or describe features.
+//!
+//! An entity is the subject of events, such as a card. The *rolling features* of a map aggregate the events
+//! of its own entity. Its *context windows* aggregate the same events by other entities, such as the
+//! merchant. Each *section* of such windows is named by its entity, and several sections may have the same
+//! one.
 
 use embergrid_base::row::Kind;
 use embergrid_definitions::enrich::Section;
@@ -18,24 +23,32 @@ impl MapView {
         names
     }
 
-    /// The type of the entity `name`, which is a column or the expression of a section, even a retired one.
-    /// Text if it is neither.
+    /// The type of the entity `name`. That is the type of the expression in a section of this name, even a
+    /// retired one, or else of the column of this name. It is text if there is neither.
     pub fn entity_type(&self, name: &str) -> Kind {
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let mut windows = sections.filter(|section| section.name == name && section.windows().is_some());
-        let of_column = || Some(self.map.schema()?.named(name)?.kind);
-        windows.find_map(Section::key_kind).or_else(of_column).unwrap_or(Kind::Str)
+        if let Some(kind) = windows.find_map(Section::key_kind) {
+            return kind;
+        }
+
+        match self.map.schema().and_then(|schema| schema.named(name)) {
+            Some(column) => column.kind,
+            None => Kind::Str,
+        }
     }
 
     /// The names of the features of one of its [entities](Self::entities) or, without one, of its rolling
     /// features. They are in the order of the schema.
     pub fn feature_names(&self, entity: Option<&str>) -> Vec<&str> {
-        let columns: Vec<usize> = match entity {
+        let features: Vec<usize> = match entity {
             Some(entity) => self.sections_of(entity).into_iter().flat_map(Section::columns).collect(),
             None => self.rolling.iter().flat_map(|plan| plan.columns()).collect(),
         };
-        let all = self.map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
-        all.filter(|(at, column)| columns.contains(at) && !column.is_internal())
+
+        let columns = self.map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
+        columns
+            .filter(|(index, column)| features.contains(index) && !column.is_internal())
             .map(|(_, column)| column.name.as_str())
             .collect()
     }
@@ -46,7 +59,8 @@ impl MapView {
         sections.map(|(section, _)| section).filter(|section| section.name == entity).collect()
     }
 
-    /// Refuses a read of features that names no entity of this map.
+    /// Refuses a read of features that names an unknown entity, or that names none although the map has only
+    /// context windows.
     pub(crate) fn check_feature_entity(&self, entity: Option<&str>) -> Result<()> {
         let known = self.entities();
         let message = match entity {
@@ -62,10 +76,13 @@ impl MapView {
             }
             _ => return Ok(()),
         };
-        Err(Error::invalid(message).hint(match known.as_slice() {
-            [] => "it has none at all: name no entity to read its rolling features".to_owned(),
-            known => format!("name one of its entities: `{}`", known.join("`, `")),
-        }))
+
+        let hint = if known.is_empty() {
+            "it has none at all: name no entity to read its rolling features".to_owned()
+        } else {
+            format!("name one of its entities: `{}`", known.join("`, `"))
+        };
+        Err(Error::invalid(message).hint(hint))
     }
 }
 

@@ -1,4 +1,10 @@
-//! The properties of a map that loads and the replies to writes depend on.
+//! The properties of a map that matter to the sender of rows: before a bulk load, and when it reads the reply
+//! to a write.
+//!
+//! Most of them concern the map's *context*, the values that a write reads from other partitions. Each
+//! *section* of the context is either a *lookup* of a row in another map, or the *windows* of another entity,
+//! such as a payment's merchant. *History* is a load of old rows, which get their context later, from a job
+//! that replays their events.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +30,11 @@ impl MapView {
         self.map.enrichment.active().next().is_some()
     }
 
-    /// The columns of lookups that are not static, and those of admission times. A replay cannot fill them,
-    /// so a row of history may bring them.
+    /// The columns that a row of history may bring although the grid normally fills them, because a replay
+    /// cannot.
+    ///
+    /// These are the columns of lookups whose values change over time, and the times at which the row and its
+    /// labels became known.
     pub fn history_columns(&self) -> Vec<usize> {
         let is_changing =
             |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
@@ -34,64 +43,90 @@ impl MapView {
 
         if let Some(plan) = &self.rolling {
             columns.push(plan.admitted);
-            columns.extend(plan.schema.column(LABELS_ADMITTED));
+            if let Some(column) = plan.schema.column(LABELS_ADMITTED) {
+                columns.push(column);
+            }
         }
         columns
     }
 
     /// The columns of the times at which context windows count a row.
     pub fn window_times(&self) -> Vec<usize> {
-        let sections = self.enricher.iter().flat_map(|enricher| enricher.windows());
-        let times = sections.flat_map(|(_, windows)| match windows.on {
-            Some(label) => vec![label.time, label.changes],
-            None => vec![windows.plan.time],
-        });
-        times.collect()
+        let mut columns = Vec::new();
+        for (_, windows) in self.enricher.iter().flat_map(|enricher| enricher.windows()) {
+            match windows.on {
+                // Windows over a label count a row at the times when that label changes.
+                Some(label) => columns.extend([label.time, label.changes]),
+                None => columns.push(windows.plan.time),
+            }
+        }
+        columns
     }
 
-    /// The sections in which the rows of a batch count in their order (protocol rule 93).
+    /// The sections in which the rows of a batch count in their order: those with windows over rows, and not
+    /// over labels.
+    ///
+    /// The sender of a batch ranks the rows that share a window state of such a section, so that each counts
+    /// exactly those before it (protocol rule 93).
     pub fn ordered_sections(&self) -> impl Iterator<Item = &Section> {
         self.enricher.iter().flat_map(|enricher| enricher.active()).filter(|section| section.counts_rows())
     }
 
-    /// The entities whose windows a new row reads or counts in: the number of the section, and the column
-    /// unless it is another expression.
+    /// Tells a client where to find the entities of the [ordered sections](Self::ordered_sections) in a row,
+    /// both those that the row reads and those that it counts for.
+    ///
+    /// Each item has the number of the section, and the column of the entity. The column is `None` if the
+    /// entity is another expression, which only a node can evaluate.
     pub fn window_columns(&self) -> Vec<(u8, Option<usize>)> {
-        let of = |section: &Section| section.plain_columns().map(|column| (section.number, column));
-        let mut columns = Vec::from_iter(self.ordered_sections().flat_map(of));
+        let mut columns = Vec::new();
+        for section in self.ordered_sections() {
+            columns.extend(section.plain_columns().map(|column| (section.number, column)));
+        }
+
+        // Usually a row reads the same entity that it counts for.
         columns.dedup();
         columns
     }
 
-    /// The window states of those entities for a packed row, with repeats. It leaves out those on which the
-    /// row's write will fail.
+    /// The window states of the [ordered sections](Self::ordered_sections) that a packed row reads or counts
+    /// in. There may be duplicates. An entity that is null, or whose expression fails, is left out.
     pub fn window_keys(&self, key: &Key, row: &[u8]) -> Vec<WindowKey> {
-        let schema = self.ordered_sections().next().and(self.map.schema());
-        let Some(row) = schema.and_then(|schema| admissible_row(schema, self.map.key_kind, key, row)) else {
+        if self.ordered_sections().next().is_none() {
             return Vec::new();
-        };
+        }
+
+        // A malformed row is refused before it reaches its partition. It must get no rank, or the later rows
+        // of its batch would wait for it.
+        let Some(schema) = self.map.schema() else { return Vec::new() };
+        let Some(row) = admissible_row(schema, self.map.key_kind, key, row) else { return Vec::new() };
         let steps = StepBudget::for_row();
         let row = Source::row(row, key.payload(), &steps);
-        let of = |section: &Section| {
-            [
-                section.key(&row),
-                if section.is_read_by_another_key() { section.entity(&row) } else { Ok(None) },
-            ]
-            .map(|entity| Some(WindowKey::of(section.number, &entity.ok()??)))
-        };
-        self.ordered_sections().flat_map(of).flatten().collect()
+
+        let mut windows = Vec::new();
+        for section in self.ordered_sections() {
+            if let Ok(Some(read)) = section.key(&row) {
+                windows.push(WindowKey::of(section.number, &read));
+            }
+            if section.is_read_by_another_key()
+                && let Ok(Some(counted)) = section.entity(&row)
+            {
+                windows.push(WindowKey::of(section.number, &counted));
+            }
+        }
+        windows
     }
 
     /// The map as the target of a load.
     pub fn load_target(&self) -> LoadTarget<'_> {
-        let lateness = self
-            .map
-            .rolling
-            .as_ref()
-            .map(|rolling| Duration::from_millis(rolling.lateness_ms.unsigned_abs()));
+        let events = match (&self.rolling, &self.map.rolling) {
+            (Some(plan), Some(rolling)) => {
+                Some((plan.time, Duration::from_millis(rolling.lateness_ms.unsigned_abs())))
+            }
+            _ => None,
+        };
         LoadTarget {
             schema: self.map.schema(),
-            events: self.rolling.as_ref().map(|plan| plan.time).zip(lateness),
+            events,
             labels: &self.map.enrichment.labels,
             has_context: self.has_context(),
             history_columns: self.history_columns(),
@@ -99,9 +134,11 @@ impl MapView {
         }
     }
 
-    /// The view that describes the reply to a write that was validated against this one. That is the map in
-    /// `newest` if the write has overlapped a cut-over, and its reply has a schema, a score or a decision
-    /// that this view lacks.
+    /// The view by which to encode the reply to a write that was validated against this one.
+    ///
+    /// The partition may have switched to a later version of the catalog before it executed the write. The
+    /// reply can then have a schema, a score or a decision that this view does not know. Only in that case is
+    /// the result the map in the `newest` view.
     pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
         if outcome.record.is_none() && outcome.old.is_none() {
             return self;
@@ -109,20 +146,24 @@ impl MapView {
         let Some(newer) = newest.maps.get(&self.map.id).filter(|newer| !Arc::ptr_eq(self, newer)) else {
             return self;
         };
-        let reads = |row: &Record| {
-            self.map.schema().is_none_or(|schema| RowRef::trusted(schema, row.value()).is_ok())
+
+        let can_read = |record: &Record| {
+            self.map.schema().is_none_or(|schema| RowRef::trusted(schema, record.value()).is_ok())
         };
-        let describes = |record: &Record| {
-            reads(record)
-                && record.lineage().all(|from| self.owner(from.binding).is_some())
+        let can_describe = |record: &Record| {
+            can_read(record)
+                && record.lineage().all(|entry| self.owner(entry.binding).is_some())
                 && newer.decisions(record).all(|value| self.decisions(record).any(|known| known == value))
         };
-        if outcome.record.iter().all(describes) && outcome.old.iter().all(reads) { self } else { newer }
+        let is_sufficient =
+            outcome.record.as_ref().is_none_or(can_describe) && outcome.old.as_ref().is_none_or(can_read);
+        if is_sufficient { self } else { newer }
     }
 
     /// Whether the row of a write lacks a section of its context, because a read was missed.
     pub fn missed_read(&self, outcome: &Outcome) -> bool {
-        let (Some(enricher), Some(record)) = (&self.enricher, &outcome.record) else { return false };
+        let Some(enricher) = &self.enricher else { return false };
+        let Some(record) = &outcome.record else { return false };
         let row = RowRef::trusted(&enricher.schema, record.value());
         row.is_ok_and(|row| matches!(enricher.status(row), Some(ContextStatus::Missed(_))))
     }
@@ -135,7 +176,7 @@ impl MapView {
         error.hint(LABEL_WITHOUT_ROW)
     }
 
-    /// The outcomes and rules that a row has, by the names of their columns.
+    /// The decisions that a row has: each outcome and each rule, as the name of its column and its text.
     pub fn decisions<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.deciders.iter().flat_map(|decider| decider.columns()).filter_map(|column| {
             let schema = self.map.schema()?;

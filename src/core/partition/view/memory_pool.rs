@@ -4,12 +4,12 @@
 //! and count their bytes against it. So a partition with a popular affinity can use what the others leave,
 //! and no node has to ask another.
 //!
-//! The primaries belong to several workers, so the two sums are atomic. They order nothing: a worker that
-//! reads a stale sum accepts or refuses one write more.
+//! The primaries belong to several workers, so the two sums are atomic. Relaxed ordering is enough: a worker
+//! that reads a stale sum only accepts or refuses one write more.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The sums over the primaries of one node.
+/// The sums over the primaries of one node, in bytes.
 #[derive(Debug, Default)]
 pub struct MemoryPool {
     share: AtomicU64,
@@ -32,7 +32,8 @@ impl MemoryPool {
         self.used.load(Relaxed).saturating_sub(self.share())
     }
 
-    /// Replaces the share that one primary contributes.
+    /// Replaces the share that one primary contributes. The difference wraps around, so adding it can also
+    /// lower the sum.
     pub(crate) fn replace_share(&self, old: u64, new: u64) {
         self.share.fetch_add(new.wrapping_sub(old), Relaxed);
     }

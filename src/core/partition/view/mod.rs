@@ -1,4 +1,15 @@
-//! The part of the catalog that partitions work with.
+//! The part of the catalog that partitions work with, in compiled form.
+//!
+//! The catalog holds the cluster's metadata as definitions with names. For each version of it, a node
+//! compiles one [`View`], in which names are resolved to ids and column indices. The view is immutable, and
+//! all partitions of the node share it. It has a [`MapView`] for each map, with the map's bindings (the
+//! models and rules that score and decide its rows), its rolling features and its context.
+//!
+//! A partition switches to a new version at one entry of its own log, the *cut-over*, so all its replicas
+//! agree on which entries come before the change (protocol rule 9). That entry carries a [`Cutover`].
+//!
+//! The other files of this directory compile single parts of a view, or answer questions about a map for one
+//! subject.
 
 pub(super) mod candidate;
 mod dependencies;
@@ -42,10 +53,10 @@ pub struct View {
     pub version: CatalogVersion,
     /// The maps.
     pub maps: BTreeMap<MapId, Arc<MapView>>,
-    /// The layouts of the maps with rolling features, and of their sections, so that a cut-over need not look
-    /// at the others.
+    /// The layouts of all window states, by the map or the section of context that keeps them. They are
+    /// listed here so that a cut-over need not visit every map.
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
-    /// The `max_idle` of the maps that have one, for the same reason.
+    /// The `max_idle` of the maps that have one, listed for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
@@ -54,67 +65,74 @@ pub struct View {
     pub memory_pools: BTreeMap<MapId, Arc<memory_pool::MemoryPool>>,
     /// Whether any map has `[rolling.latest]`.
     pub has_latest_maps: bool,
-    /// The open splits of all sources.
+    /// The open splits of all sources. A split is an ordered sequence of records, such as a topic partition.
     pub splits: BTreeMap<SplitId, SplitView>,
     /// For each source, the stand-in for a split through which its dead letters are retried.
     pub retries: BTreeMap<ConnectorId, SplitView>,
-    /// The labels that belong to sources, for each map that has any.
+    /// The labels that only a source may change, for each map that has any.
     pub owned_labels: BTreeMap<MapId, Vec<sources::OwnedLabel>>,
     /// The entry processors.
     pub processors: Processors,
     /// The update jobs that are not over.
     pub updates: BTreeMap<JobId, UpdateJob>,
-    /// The open restore. Decisions and features would rest on a part of its rows.
+    /// The restore that is in progress. Its maps are not served, because decisions and features would rest on
+    /// only a part of their rows.
     pub restoring: Option<Arc<Restoring>>,
-    /// The cut-over to this version, or past it, resets partition time (rule 56).
+    /// The version at which an operator has last reset the time. A cut-over to that version, or past it, sets
+    /// partition time back to cluster time (rule 56).
     pub time_reset: CatalogVersion,
-    /// The progress of purges (rule 96).
+    /// The progress of purges, which delete the logs from before an erasure (rule 96).
     pub purge: Arc<Purge>,
 }
 
-/// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
-/// entries after it. The rest comes to every node from the control group, and matters only to primaries and
-/// readers. It holds differences: every partition has such entries, so a list of all maps in each would take
-/// memory by the square of their number.
+/// The part of a catalog version that is replicated in a partition's log.
+///
+/// It has as much as replicas need to apply the entries after it. The rest comes to every node from the
+/// control group, and matters only to primaries and readers.
+///
+/// It holds only the differences from the previous version. Every new map adds such an entry to every
+/// partition, so a list of all maps in each would take memory by the square of their number.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cutover {
     /// The catalog's version.
     pub version: CatalogVersion,
-    /// The maps that the partition gets, by id.
+    /// The maps that the partition gains, sorted by id.
     pub created: Vec<MapId>,
     /// Those of them that have an index on their affinity.
     pub indexed: Vec<MapId>,
-    /// The maps that it loses with their rows, by id.
+    /// The maps that the partition loses with their rows, sorted by id.
     pub dropped: Vec<MapId>,
-    /// The purges, if one is enforced that the partition has not applied (rule 96).
+    /// The state of the purges, if one is enforced that the partition has not applied yet (rule 96).
     pub purge: Option<Arc<Purge>>,
 }
 
-/// One map and its bindings.
+/// One map, with everything that is compiled for it. Columns are given as indices in its present schema.
 #[derive(Debug)]
 pub struct MapView {
-    /// The map.
+    /// The map's definition.
     pub map: Arc<Map>,
-    /// Its [layout](Map::layout).
+    /// Its [layout](Map::layout): a token for all that a client must know to encode keys and rows.
     pub layout: String,
-    /// The bindings that score its rows, by stage and then by id: each follows those whose scores it reads.
+    /// The bindings that score its rows with a model, by stage and then by id: each follows those whose
+    /// scores it reads.
     pub bindings: Vec<Arc<Compiled>>,
-    /// The rules of its bindings, by the binding's name.
+    /// The rules of its bindings, sorted by the binding's name.
     pub deciders: Vec<Arc<Decider>>,
-    /// Its rolling features.
+    /// The rolling features of its own entity.
     pub rolling: Option<Arc<Plan>>,
     /// Its labels, context and computed columns.
     pub enricher: Option<Arc<Enricher>>,
-    /// The columns that windows read, of its own entity or of others.
+    /// The columns that windows read, whether of its own entity or of others.
     pub(crate) window_inputs: BTreeSet<usize>,
     /// The columns that clients write and models or rules read, directly or through derived columns, in
-    /// ascending order. None is a label.
+    /// ascending order. No label is among them.
     pub model_inputs: Vec<usize>,
-    /// The candidate of one of its bindings.
+    /// The candidate revision, if one of its bindings is being rolled out.
     pub candidate: Option<CandidateView>,
-    /// Its `[rolling.latest]`.
+    /// The plan for its latest map, if it has `[rolling.latest]`.
     pub(crate) latest: Option<LatestPlan>,
-    /// The score columns of the type `str`, which may hold rules.
+    /// The score columns of the type `str`. They may hold the names of rules or stored reasons, which some
+    /// replies must not show.
     pub(crate) text_scores: Vec<usize>,
     /// The columns that the grid no longer fills: retired features, and scores, decisions or reasons that no
     /// binding names.
@@ -123,6 +141,7 @@ pub struct MapView {
     pub(crate) added_features: Vec<usize>,
     /// Its [column of the event time](Map::time_column).
     pub(crate) time_column: Option<usize>,
+    /// The definitions that this view was compiled from.
     dependencies: Dependencies,
 }
 
@@ -130,18 +149,23 @@ impl MapView {
     /// Compiles the bindings, the rolling features and the enrichment of one map of a catalog.
     pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
         let bindings = compile_all(catalog, map)?;
-        let deciders =
-            catalog.bindings_of(map.id).filter_map(|binding| Decider::compile(catalog, binding).transpose());
-        let deciders = deciders.map(|decider| Ok(Arc::new(decider?.with_earlier_scores(&bindings))));
-        let deciders = deciders.collect::<Result<_>>()?;
+        let mut deciders = Vec::new();
+        for binding in catalog.bindings_of(map.id) {
+            if let Some(decider) = Decider::compile(catalog, binding)? {
+                deciders.push(Arc::new(decider.with_earlier_scores(&bindings)));
+            }
+        }
+
         let rolling = map.shape().own_plan()?.map(Arc::new);
-        let other = |name: &str| Ok(catalog.map(name)?.shape());
-        let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
+        let shape_of = |name: &str| Ok(catalog.map(name)?.shape());
+        let enricher = Enricher::compile(map.shape(), catalog.partition_count, &shape_of)?.map(Arc::new);
+
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
         let text_scores = columns
             .filter(|(_, column)| column.is_score && column.kind == Kind::Str)
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
             .collect();
+
         let mut view = MapView {
             time_column: map.time_column(),
             map: map.clone(),
@@ -159,13 +183,13 @@ impl MapView {
             retired: retired_columns(catalog, map),
             dependencies: Dependencies::of(catalog, map)?,
         };
+
+        // The remaining lists of columns follow from the compiled parts.
         if let Some(plan) = &view.rolling {
             view.added_features = plan.columns_named(&map.features_added(None));
-        }
-        if let Some(plan) = &view.rolling
-            && !plan.is_retired()
-        {
-            view.window_inputs.extend(plan.inputs().chain([plan.time]));
+            if !plan.is_retired() {
+                view.window_inputs.extend(plan.inputs().chain([plan.time]));
+            }
         }
         if let Some(enricher) = &view.enricher {
             view.window_inputs.extend(enricher.window_inputs());
@@ -179,7 +203,8 @@ impl MapView {
         &self.dependencies.retired_outcomes
     }
 
-    /// The plans of its own entity and of its sections of windows, each with the id of its window states.
+    /// The plans of all its window states, each with the id that they are kept under: first that of its own
+    /// entity, then those of the sections with windows over other entities.
     pub fn plans(&self) -> impl Iterator<Item = (MapId, &Arc<Plan>)> {
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let others = sections.filter_map(Section::windows).map(|windows| (windows.id, &windows.plan));
@@ -191,31 +216,48 @@ impl MapView {
         self.latest.is_some() || self.plans().any(|(_, plan)| !plan.is_retired())
     }
 
-    /// The packed row with its computed columns, which follow all of its other columns; none if the map has
-    /// none.
+    /// The packed row with its computed columns evaluated, which must come after all its other columns are
+    /// set. `report` is called for each expression that fails.
+    ///
+    /// Returns `None` if the row stays as it is, as in a map without computed columns.
     pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
         let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
+        if computed.is_empty() {
+            return None;
+        }
+
         let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
-        (!computed.is_empty()).then(|| computed.apply(schema, key.payload(), row, failed).ok())?
+        computed.apply(schema, key.payload(), row, failed).ok()
     }
 
+    /// Computes [`model_inputs`](Self::model_inputs).
     fn find_model_inputs(&self) -> Vec<usize> {
         let Some(schema) = self.map.schema() else { return Vec::new() };
-        let mut open: Vec<usize> = self.bindings.iter().flat_map(|binding| binding.input_columns()).collect();
-        open.extend(self.deciders.iter().flat_map(|decider| &decider.inputs));
+        let mut unvisited: Vec<usize> =
+            self.bindings.iter().flat_map(|binding| binding.input_columns()).collect();
+        unvisited.extend(self.deciders.iter().flat_map(|decider| &decider.inputs));
+
+        // A derived column leads on to the columns that it is made from.
         let mut read = BTreeSet::new();
-        while let Some(column) = open.pop() {
-            if read.insert(column) {
-                open.extend(self.rolling.iter().flat_map(|plan| plan.sources(column)));
-                open.extend(self.enricher.iter().flat_map(|enricher| enricher.sources(column)));
+        while let Some(column) = unvisited.pop() {
+            if !read.insert(column) {
+                continue;
+            }
+            if let Some(plan) = &self.rolling {
+                unvisited.extend(plan.sources(column));
+            }
+            if let Some(enricher) = &self.enricher {
+                unvisited.extend(enricher.sources(column));
             }
         }
-        read.into_iter().filter(|at| *at < schema.data_columns()).collect()
+
+        // The columns that clients write come first in a schema.
+        read.into_iter().filter(|column| *column < schema.data_columns()).collect()
     }
 }
 
 impl View {
-    /// Compiles the bindings of a catalog. An error is a bug: bindings that do not compile are refused
+    /// Compiles a version of the catalog. An error is a bug, because bindings that do not compile are refused
     /// before they are proposed.
     pub fn compile(catalog: &Catalog) -> Result<View> {
         View::default().recompile(catalog)
@@ -224,14 +266,15 @@ impl View {
     /// Like [`compile`](Self::compile), but shares with this view the maps whose definitions are the same in
     /// `catalog`.
     pub fn recompile(&self, catalog: &Catalog) -> Result<View> {
-        let view = |map: &Arc<Map>| match self.maps.get(&map.id) {
-            Some(view) if view.dependencies == Dependencies::of(catalog, map)? => Ok((map.id, view.clone())),
-            _ => Ok((map.id, Arc::new(MapView::compile(catalog, map)?))),
-        };
-        let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
+        let maps: BTreeMap<_, _> = catalog
+            .maps()
+            .map(|map| Ok((map.id, self.reuse_or_compile(catalog, map)?)))
+            .collect::<Result<_>>()?;
         let layouts =
             maps.values().flat_map(|map| map.plans()).map(|(id, plan)| (id, plan.layout.clone())).collect();
         let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
+
+        // A pool counts the bytes that the primaries of this node use, so it has to outlive the view.
         let limited = catalog.maps().filter(|map| map.max_memory.is_some());
         let memory_pools = limited
             .map(|map| (map.id, self.memory_pools.get(&map.id).cloned().unwrap_or_default()))
@@ -263,6 +306,16 @@ impl View {
         })
     }
 
+    /// This view's compiled form of a map if that is still valid under `catalog`, and otherwise a new one.
+    fn reuse_or_compile(&self, catalog: &Catalog, map: &Arc<Map>) -> Result<Arc<MapView>> {
+        if let Some(view) = self.maps.get(&map.id)
+            && view.dependencies == Dependencies::of(catalog, map)?
+        {
+            return Ok(view.clone());
+        }
+        Ok(Arc::new(MapView::compile(catalog, map)?))
+    }
+
     /// The plan of an update job.
     ///
     /// # Errors
@@ -274,7 +327,8 @@ impl View {
         }
     }
 
-    /// Whether any map has, or has had, windows of other entities.
+    /// Whether any map has, or has had, windows of other entities. Their events travel between partitions
+    /// through outboxes.
     pub fn has_outboxes(&self) -> bool {
         self.layouts.keys().any(|id| *id != id.owner())
     }
@@ -283,33 +337,43 @@ impl View {
     /// absent (protocol rule 53).
     #[inline]
     pub fn check_not_restoring(&self, map: MapId) -> Result<()> {
-        self.restoring.as_ref().filter(|open| open.fills(map)).map_or(Ok(()), |open| Err(open.refusal()))
+        match &self.restoring {
+            Some(restore) if restore.fills(map) => Err(restore.refusal()),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses work while the whole cluster is being restored.
     #[inline]
     pub fn check_cluster_not_restoring(&self) -> Result<()> {
-        self.restoring.as_ref().filter(|open| open.fills_cluster()).map_or(Ok(()), |open| Err(open.refusal()))
+        match &self.restoring {
+            Some(restore) if restore.fills_cluster() => Err(restore.refusal()),
+            _ => Ok(()),
+        }
     }
 
-    /// The cut-over of a partition that has these maps, by id.
-    ///
-    /// Ids rise and are never reused, so a map is new if its id is above all that the partition knows. That
-    /// makes a new map cost the same however many there are. Only a dropped map is searched for among all.
+    /// The cut-over to this version, for a partition that has the maps `known` of an earlier version, sorted
+    /// by id.
     pub fn cutover(
         &self,
         known: impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone,
     ) -> Cutover {
-        let last = known.clone().next_back().map_or(Unbounded, Excluded);
-        let created: Vec<MapId> = self.maps.range((last, Unbounded)).map(|(map, _)| *map).collect();
-        let dropped = match known.len() + created.len() > self.maps.len() {
-            true => known.filter(|map| !self.maps.contains_key(map)).collect(),
-            false => Vec::new(),
-        };
+        // Ids rise and are never reused, so a map is new if its id is above all that the partition knows.
+        // That makes a new map cost the same however many there are.
+        let after_known = known.clone().next_back().map_or(Unbounded, Excluded);
+        let created: Vec<MapId> = self.maps.range((after_known, Unbounded)).map(|(map, _)| *map).collect();
+
+        // All maps are visited only if the numbers show that some have been dropped.
+        let has_dropped = known.len() + created.len() > self.maps.len();
+        let dropped =
+            if has_dropped { known.filter(|map| !self.maps.contains_key(map)).collect() } else { Vec::new() };
         self.cutover_with(created, dropped)
     }
 
-    /// Like `cutover`, but diffs against the maps in the store: the catalog of a forced cluster may be older
+    /// Like [`cutover`](Self::cutover), for a new primary, which has only the maps in its store to compare
+    /// with.
+    ///
+    /// These need not be the maps of an earlier version: after `cluster force-new`, the catalog may be older
     /// than the rows.
     pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
         let stored: BTreeSet<MapId> = stored.collect();
@@ -325,30 +389,34 @@ impl View {
     }
 }
 
+/// The [retired columns](retired_columns) in which some logged revision of a binding has stored the outcomes
+/// of its decisions.
 fn retired_outcomes(catalog: &Catalog, map: &Map) -> Vec<usize> {
-    let holds_outcomes = |at: &usize| {
-        map.schema().is_some_and(|schema| catalog.has_decided_into(map.id, &schema.columns()[*at].name))
+    let holds_outcomes = |column: &usize| {
+        map.schema().is_some_and(|schema| catalog.has_decided_into(map.id, &schema.columns()[*column].name))
     };
     retired_columns(catalog, map).into_iter().filter(holds_outcomes).collect()
 }
 
+/// The visible columns that the grid has filled once, and that no feature or binding fills any more.
 fn retired_columns(catalog: &Catalog, map: &Map) -> Vec<usize> {
     let mut filled = map.active_columns();
     filled.extend(catalog.bindings_of(map.id).flat_map(|binding| binding.spec.columns().cloned()));
+
     let columns = map.schema().into_iter().flat_map(|schema| schema.columns()).enumerate();
     columns
         .filter(|(_, column)| column.is_generated() && !column.is_hidden() && !filled.contains(&column.name))
-        .map(|(at, _)| at)
+        .map(|(index, _)| index)
         .collect()
 }
 
 impl Cutover {
-    /// Whether the partition loses a map, or the map of this section.
+    /// Whether the partition loses a map. For a section or a hidden table, that is the map which owns it.
     pub fn drops(&self, map: MapId) -> bool {
         self.dropped.binary_search(&map.owner()).is_ok()
     }
 
-    /// About how many bytes it takes.
+    /// Its approximate size in memory, in bytes.
     pub(crate) fn size(&self) -> usize {
         size_of::<Cutover>()
             + size_of::<MapId>() * (self.created.len() + self.indexed.len() + self.dropped.len())
@@ -366,24 +434,26 @@ impl MapView {
         self.bindings.iter().find(|binding| *binding.name == *name)
     }
 
-    /// The binding that has this id, or had it in a former definition.
+    /// The binding that has this id, or had it in a former definition. A binding gets a new id when its
+    /// definition changes, but stored scores still name the old one.
     pub fn owner(&self, id: BindingId) -> Option<&Arc<Compiled>> {
         self.bindings.iter().find(|binding| binding.has_had(id))
     }
 
-    /// Whether both read the same context, and compute the same columns.
+    /// Whether a write that began under this view has read the same context, and computed the same columns,
+    /// as it would under the later view `other`.
     pub(crate) fn enriches_like(&self, other: &MapView) -> bool {
         other.enricher.is_none() || self.map == other.map
     }
 
-    /// Whether both decide by the same revisions of their bindings.
+    /// Whether both views decide by the same revisions of their bindings.
     pub(crate) fn decides_like(&self, other: &MapView) -> bool {
         let identity = |decider: &Arc<Decider>| (decider.binding, decider.revision);
         self.deciders.iter().map(identity).eq(other.deciders.iter().map(identity))
     }
 
-    /// Whether both score rows with the same bindings and models, and read the lineage of stored scores
-    /// alike.
+    /// Whether both views score rows with the same bindings and models, and agree on the binding and the
+    /// inputs of each stored score.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {
             a.id == b.id && a.revision == b.revision && a.schema == b.schema && a.owns_like(b)

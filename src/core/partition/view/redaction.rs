@@ -1,9 +1,15 @@
 //! Redaction of replies for writers without the grant `read`.
 //!
-//! A put's reply has no columns but its scores. The reason why a binding refuses a row may still quote an
-//! input ("the feature `customer_country` is \"DE\", a category that the model does not know"), and so reveal
-//! context to any writer. The rule behind a decision would teach a writer how to evade it, and so would an
-//! expression that an error quotes.
+//! A put's reply has no columns but its scores and decisions. It could still leak in three ways:
+//! - The reason why a binding refuses a row may quote an input, as in `the feature customer_country is "DE",
+//!   a category that the model does not know`. If that input is *context*, a value from other rows, the
+//!   writer may not see it.
+//! - The rule behind a decision would teach a writer how to evade it, and so would an expression that an
+//!   error quotes.
+//! - The name of a column in which the write differs from the stored row would help to guess that row.
+//!
+//! Errors are redacted by their text. The partition puts fixed phrases into the sensitive ones, which the
+//! constants below recognize.
 
 use embergrid_base::row::{RowRef, Scalar, with_scores};
 use embergrid_types::{Error, Result};
@@ -20,19 +26,19 @@ const CANNOT_SCORE: &str = "` cannot score the row with its context";
 /// Begins the message of a conflict with a stored event. The name of the column follows, which would help to
 /// guess the stored row.
 pub(crate) const EVENT_IS_STORED: &str = "the event is stored already, with another value";
+/// Replaces the reason for a refusal.
 const WITHHELD: &str =
     "the reason may quote expressions, context or computed columns, and requires the grant `read` on the map";
-/// The texts after which an error quotes an expression, each with its replacement. A section of windows is
-/// named by its entity.
+/// The phrases after which an error quotes an expression, each with its replacement. The first one precedes
+/// the name of a section of context, which for windows is the expression of their entity.
 const QUOTES: [(&str, &str); 2] = [("context `", "in the context"), ("`: in `", "`: in its expression")];
 
 impl MapView {
     /// Whether an input of the binding may hold context, or a value that was computed from it.
     fn reads_context(&self, binding: &Compiled) -> bool {
-        self.enricher.as_ref().is_some_and(|enricher| {
-            let columns = enricher.schema.columns();
-            binding.input_columns().any(|at| columns.get(at).is_some_and(|column| column.is_derived))
-        })
+        let Some(enricher) = &self.enricher else { return false };
+        let columns = enricher.schema.columns();
+        binding.input_columns().any(|input| columns.get(input).is_some_and(|column| column.is_derived))
     }
 
     /// Marks the error with which a binding refuses a write, if [`redact`](Self::redact) must withhold its
@@ -44,49 +50,62 @@ impl MapView {
         error.within(format_args!("the binding `{}{CANNOT_SCORE}", binding.name))
     }
 
-    /// The reply to a put without the rules of its decisions, and without the reasons that may quote context
-    /// or computed columns. It names no uncounted or ignored columns either, which would confirm a guess of a
-    /// stored value.
+    /// The reply to a put, as a writer without the grant `read` may see it.
     pub fn redact(&self, answer: Result<Outcome>) -> Result<Outcome> {
         let outcome = answer.map_err(redact_error)?;
-        let record = outcome.record.map(|record| self.redact_rules(self.redact_reasons(record)));
-        Ok(Outcome { record: record.transpose()?, uncounted: None, ignored: None, ..outcome })
+        let record = match outcome.record {
+            Some(record) => Some(self.redact_rules(self.redact_reasons(record))?),
+            None => None,
+        };
+
+        // The lists of uncounted and of ignored columns would confirm a guess of a stored value.
+        Ok(Outcome { record, uncounted: None, ignored: None, ..outcome })
     }
 
-    /// Keeps only those texts among the scores that are known to be outputs or outcomes: the partition may
-    /// have rules that this view lacks. Fails for a row of a newer schema.
+    /// The row without the rules of its decisions. Fails for a row of a newer schema than this view has.
     fn redact_rules(&self, record: Record) -> Result<Record> {
         let Some(schema) = self.map.schema() else { return Ok(record) };
         let row = RowRef::trusted(schema, record.value())?;
-        let is_output = |at: usize, from: Lineage<'_>| {
-            self.owner(from.binding).is_some_and(|owner| owner.columns_under(from.binding).any(|of| of == at))
+
+        // The partition may have rules that this view lacks. So a text among the scores is kept only if it is
+        // known to be the outcome of a decision, or the output of a model.
+        let is_outcome = |column: usize| self.deciders.iter().any(|decider| decider.column == column);
+        let is_output = |column: usize| {
+            record.lineage().any(|entry| {
+                let Some(owner) = self.owner(entry.binding) else { return false };
+                owner.columns_under(entry.binding).any(|output| output == column)
+            })
         };
-        let is_public = |at: usize| {
-            self.deciders.iter().any(|decider| decider.column == at)
-                || record.lineage().any(|from| is_output(at, from))
-        };
-        let secret = self.text_scores.iter().filter(|at| !row.is_null(**at) && !is_public(**at));
-        let nulls: Vec<_> = secret.map(|at| (*at, Scalar::Null)).collect();
+        let mut nulls = Vec::new();
+        for &column in &self.text_scores {
+            if !row.is_null(column) && !is_outcome(column) && !is_output(column) {
+                nulls.push((column, Scalar::Null));
+            }
+        }
+
         if nulls.is_empty() {
             return Ok(record);
         }
         Ok(Record::new(&Parts { value: &with_scores(schema, record.value(), &nulls)?, ..record.parts() }))
     }
 
+    /// The row without the reasons for its stored refusals, where these may quote expressions or context.
     fn redact_reasons(&self, record: Record) -> Record {
-        // The partition may have a binding that this view lacks.
-        let is_secret = |from: &Lineage<'_>| {
-            from.refusal.is_some_and(|reason| {
-                without_expressions(reason).is_some()
-                    || self.binding(from.binding).is_none_or(|binding| self.reads_context(binding))
-            })
+        let is_secret = |entry: &Lineage<'_>| {
+            let Some(reason) = entry.refusal else { return false };
+            // The partition may have a binding that this view lacks, which then counts as reading context.
+            without_expressions(reason).is_some()
+                || self.binding(entry.binding).is_none_or(|binding| self.reads_context(binding))
         };
-        if !record.lineage().any(|from| is_secret(&from)) {
+        if !record.lineage().any(|entry| is_secret(&entry)) {
             return record;
         }
+
         let mut parts = record.parts();
-        for from in parts.lineage.iter_mut().filter(|from| is_secret(from)) {
-            from.refusal = Some(WITHHELD);
+        for entry in &mut parts.lineage {
+            if is_secret(entry) {
+                entry.refusal = Some(WITHHELD);
+            }
         }
         Record::new(&parts)
     }
@@ -99,17 +118,20 @@ pub fn redact_error(error: Error) -> Error {
         return Error { message: EVENT_IS_STORED.into(), ..error };
     }
 
-    match error.message.split_once(CANNOT_SCORE) {
-        Some((binding, _)) => Error::new(error.class, format!("{binding}{CANNOT_SCORE}")).hint(WITHHELD),
-        None => match without_expressions(&error.message) {
-            Some(message) => Error { message: message.into(), ..error },
-            None => error,
-        },
+    // The original hint is dropped too, since it may name values that the model knows.
+    if let Some((binding, _)) = error.message.split_once(CANNOT_SCORE) {
+        return Error::new(error.class, format!("{binding}{CANNOT_SCORE}")).hint(WITHHELD);
+    }
+
+    match without_expressions(&error.message) {
+        Some(message) => Error { message: message.into(), ..error },
+        None => error,
     }
 }
 
-/// A message without the expressions that it quotes; none if it quotes none.
+/// A message without the expressions that it quotes. `None` if it quotes none.
 fn without_expressions(message: &str) -> Option<String> {
+    // Everything from the first of the phrases to the last backtick is replaced. The cause after that stays.
     let quotes =
         QUOTES.iter().filter_map(|(quote, replacement)| Some((message.split_once(quote)?, replacement)));
     let ((before, quoted), replacement) = quotes.min_by_key(|((before, _), _)| before.len())?;

@@ -1,4 +1,13 @@
-//! Sources, as partitions know them.
+//! Source connectors, compiled into what a partition needs to apply their records (protocol rules 69, 97 and
+//! 98).
+//!
+//! A source reads records from an *upstream* system into a map. It reads them from *splits*, which are
+//! ordered sequences such as a topic partition or a file. A partition takes a batch only for an open split,
+//! which it finds as a [`SplitView`].
+//!
+//! Several sources may write the same map. For example, one *puts* the rows of payments, and another
+//! *updates* their label `is_fraud` from a table of chargebacks. The [`SourceRules`] keep them from undoing
+//! each other's writes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,29 +24,35 @@ use crate::store::SourceMark;
 pub struct SplitView {
     /// The map of its source.
     pub map: MapId,
-    /// The watermark of a partition that has stored none, or a lower one.
+    /// The offset at which the split begins. It serves as the watermark (the last applied offset) of a
+    /// partition that has stored none, or a lower one.
     pub start: Offset,
-    /// The resource version whose batches are taken; none while the source should not run.
+    /// The version of the source's definition under which a batch must have been read. `None` while the
+    /// source should not run, so that no batch is taken.
     pub resource_version: Option<u64>,
     pub(crate) rules: Arc<SourceRules>,
 }
 
-/// The treatment of a source's records (protocol rules 97 and 98). The default is that of a topic and a state
+/// The treatment of a source's records. The default is right for a source that reads a topic into a state
 /// map.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceRules {
     pub(crate) id: ConnectorId,
-    /// A hash of the source's name and table, if it mirrors a table that it can read again, and so marks its
-    /// rows. Unlike its id, that is the same after it is deleted and applied again.
+    /// The identity with which the source tags its rows, if it mirrors a table. When it reads the whole table
+    /// again, it removes the tagged rows that are gone upstream.
+    ///
+    /// It is a hash of the source's name and table. Unlike the id, that stays the same if the source is
+    /// deleted and applied again.
     pub(crate) marks_as: Option<u64>,
-    /// The indices of the columns in the `set` of the map's other sources. A null in one of them leaves the
-    /// stored value.
+    /// The indices of the columns that the map's updating sources name in their `set`. A null in one of them
+    /// leaves the stored value.
     pub(crate) set_by_others: Vec<usize>,
-    /// Whether every absent field leaves the stored value: in an event map, and where another source updates
-    /// the map without `set`, and so may set any column.
+    /// Whether every absent field leaves the stored value. That is so in an event map, and where another
+    /// source updates the map without `set`, and so may set any column.
     pub(crate) keeps_absent: bool,
-    /// The indices of the labels that belong to the source, and follow its origin.
+    /// The indices of the labels that belong to the source, and follow its upstream table.
     pub(crate) labels: Vec<usize>,
+    /// The effect of a record that says that its row was deleted upstream.
     pub(crate) on_delete: OnDelete,
     /// Whether its records are the changes of a table, from PostgreSQL or Debezium.
     pub(crate) follows_changes: bool,
@@ -48,10 +63,12 @@ pub(crate) struct SourceRules {
 /// A [`DeleteEffect`], compiled for the schema of the map.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum OnDelete {
+    /// The row is removed.
     #[default]
     Remove,
     /// The row stays, and these labels change.
     Update(Patch),
+    /// The row stays as it is.
     Ignore,
 }
 
@@ -69,7 +86,7 @@ impl SourceRules {
         let mut rules = SourceRules {
             id: connector.id,
             follows_changes: spec.follows_table(),
-            // The catalog has checked the setting.
+            // The catalog has checked the setting, so parsing it cannot fail.
             label_delay_ms: spec.label_delay_ms().unwrap_or_default(),
             ..SourceRules::default()
         };
@@ -78,6 +95,8 @@ impl SourceRules {
 
         rules.labels = labels_of(catalog, source).filter_map(|name| schema.column(name)).collect();
         rules.on_delete = OnDelete::compile(source, map, schema);
+
+        // The remaining rules concern only a source that puts whole rows.
         if spec.write == WriteMode::Update {
             return rules;
         }
@@ -85,6 +104,7 @@ impl SourceRules {
         if spec.table.is_some() && !map.is_event_map() {
             rules.marks_as = Some(xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes()));
         }
+
         rules.keeps_absent = map.is_event_map();
         for other in updaters(catalog, connector.map) {
             match &other.spec.set {
@@ -97,12 +117,12 @@ impl SourceRules {
         rules
     }
 
-    /// Whether the origin's changes, or its deletes, set any label.
+    /// Whether upstream changes or deletes set any label.
     pub(crate) fn sets_labels(&self) -> bool {
         !self.labels.is_empty() || matches!(self.on_delete, OnDelete::Update(_))
     }
 
-    /// The mark of the rows that are put through a split.
+    /// The source tag for the rows that are put through a split. `None` if the source does not tag its rows.
     pub(crate) fn mark(&self, split: SplitId) -> Option<SourceMark> {
         self.marks_as.map(|source| SourceMark::new(source, split))
     }
@@ -124,13 +144,13 @@ impl OnDelete {
             }
         };
 
-        // There is no patch without a column, as for a source that has not met any of the map's labels in its
-        // table.
+        // A patch needs at least one column. There may be none, as for a source that has not met any of the
+        // map's labels in its table.
         patch.map_or(OnDelete::Ignore, OnDelete::Update)
     }
 }
 
-/// The patch that gives the `bool` ones among these labels a value, and makes the others null.
+/// The patch that sets those of `labels` that have the type `bool` to `value`, and makes the others null.
 fn label_patch<'a>(
     schema: &Arc<Schema>,
     labels: impl Iterator<Item = &'a String>,
@@ -140,13 +160,13 @@ fn label_patch<'a>(
     let columns: Vec<usize> = labels.filter_map(|name| schema.column(name)).collect();
 
     let mut values = Builder::new(patcher.schema());
-    for &at in &columns {
-        if schema.columns()[at].kind == Kind::Bool {
-            values.set(at, Scalar::Bool(value))?;
+    for &column in &columns {
+        if schema.columns()[column].kind == Kind::Bool {
+            values.set(column, Scalar::Bool(value))?;
         }
     }
 
-    // The patch is the same for every key.
+    // The patch is the same for every key, so any key will do.
     let (_, patch) = patcher.patch(Key::from(0), &columns, values.finish()?)?;
     Ok(patch)
 }
@@ -171,6 +191,7 @@ fn labels_of<'a>(catalog: &'a Catalog, source: &'a Source) -> impl Iterator<Item
     source.labels.iter().filter(move |label| !is_left_to_another(label)).chain(&source.spec.delete_label)
 }
 
+/// The labels that belong to sources, by map.
 pub(super) fn owned_labels(catalog: &Catalog) -> BTreeMap<MapId, Vec<OwnedLabel>> {
     let mut owned = BTreeMap::<MapId, Vec<OwnedLabel>>::new();
     for source in catalog.sources().values() {
@@ -183,16 +204,20 @@ pub(super) fn owned_labels(catalog: &Catalog) -> BTreeMap<MapId, Vec<OwnedLabel>
     owned
 }
 
-/// Dead letters are retried in any state of their source.
+/// The stand-in for a split through which the dead letters of a source, the records that it has given up, are
+/// retried. It takes batches in any state of the source.
 pub(super) fn retry_view(catalog: &Catalog, source: &Source) -> (ConnectorId, SplitView) {
     let Connector { id, map, resource_version, .. } = source.connector;
     let rules = Arc::new(SourceRules::compile(catalog, source));
     (id, SplitView { map, resource_version: Some(resource_version), rules, ..SplitView::default() })
 }
 
+/// The open splits of a source.
 pub(super) fn split_views(catalog: &Catalog, source: &Source) -> impl Iterator<Item = (SplitId, SplitView)> {
     let Connector { map, resource_version, ref state, .. } = source.connector;
-    let resource_version = (*state == RunState::Running && source.seek.is_none()).then_some(resource_version);
+    let takes_batches = *state == RunState::Running && source.seek.is_none();
+    let resource_version = takes_batches.then_some(resource_version);
+
     let rules = Arc::new(SourceRules::compile(catalog, source));
     source.splits.iter().map(move |(id, split)| {
         (*id, SplitView { map, start: split.start, resource_version, rules: rules.clone() })

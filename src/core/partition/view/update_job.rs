@@ -1,4 +1,9 @@
 //! Update jobs, compiled for the schemas of their maps (protocol rule 83).
+//!
+//! An update job applies a SQL update or an entry processor to all rows that match a condition. The job only
+//! finds the keys. The primary evaluates the condition again and changes each row, as it does for a client's
+//! write. So the compiled job is part of the catalog's view, and a primary begins a row only while its view
+//! has the job as running.
 
 use std::sync::Arc;
 
@@ -11,9 +16,9 @@ use crate::{filter::RowFilter, partition::request::Op, store::Record};
 /// An unfinished update job, as partitions know it.
 #[derive(Clone, Debug)]
 pub enum UpdateJob {
-    /// It runs. The error says why it no longer fits its map.
+    /// The job is running. It has an error in place of a plan if it no longer fits its map.
     Running(Result<UpdatePlan>),
-    /// It is paused, and keeps its position.
+    /// The job is paused, and partitions keep the position that it has reached.
     Paused,
 }
 
@@ -22,20 +27,23 @@ pub enum UpdateJob {
 pub struct UpdatePlan {
     /// Selects the rows.
     pub filter: RowFilter,
-    /// What it may change beside the values that any write can.
+    /// Says whether the job may also decide rows again, or correct events.
     pub mode: UpdateMode,
+    /// The operation on each selected row.
     pub(crate) op: Op,
 }
 
 impl UpdateJob {
-    /// None for a job that is over, or is no update.
+    /// Compiles a job of the catalog. Returns `None` if it is over, or is no update job.
     pub(crate) fn compile(catalog: &Catalog, job: &Job) -> Option<UpdateJob> {
         let JobTask::Update { update, mode } = &job.task else { return None };
         let map = catalog.map_by_id(job.map)?;
-        let condition = job.condition.as_deref();
-        let plan = || UpdatePlan::compile(map, update, *mode, condition, job.started_at);
+
         match job.state {
-            JobState::Running => Some(UpdateJob::Running(plan())),
+            JobState::Running => {
+                let plan = UpdatePlan::compile(map, update, *mode, job.condition.as_deref(), job.started_at);
+                Some(UpdateJob::Running(plan))
+            }
             JobState::Paused => Some(UpdateJob::Paused),
             JobState::Done | JobState::Cancelled | JobState::Failed => None,
         }
@@ -43,10 +51,11 @@ impl UpdateJob {
 }
 
 impl UpdatePlan {
-    /// `now` is the value of `now()` in the condition and in a SQL update.
+    /// Compiles an update and its condition. `now` is the value of `now()` in the condition and in a SQL
+    /// update.
     ///
     /// # Errors
-    /// `invalid` if one of them does not fit the map.
+    /// `invalid` if the update, its mode or the condition does not fit the map.
     pub fn compile(
         map: &Map,
         update: &RowUpdate,
@@ -70,21 +79,23 @@ impl UpdatePlan {
         }
 
         let op = match update {
-            RowUpdate::Set(text) => match map.parse_update(text, now)? {
-                update if update.is_conditional() => {
+            RowUpdate::Set(text) => {
+                let update = map.parse_update(text, now)?;
+                if update.is_conditional() {
                     return Err(Error::invalid("the update of a job takes no WHERE")
                         .hint("give the condition as that of the job: `--where`"));
                 }
-                update => Op::Update(Arc::new(update)),
-            },
+                Op::Update(Arc::new(update))
+            }
             RowUpdate::Invoke(invocation) => Op::Invoke(invocation.clone()),
         };
         Ok(UpdatePlan { filter: RowFilter::compile_at(map, condition, now)?, mode, op })
     }
 
-    /// A measure of the work to update a row: its bytes, times the operations that a SQL update may do on
-    /// each.
+    /// An estimate of the work to update a row, by which the job sizes its batches. It is the bytes of the
+    /// row, times the operations that a SQL update may do on each.
     pub fn weight(&self, row: &Record) -> usize {
+        // The number of operations is guessed from the length of the SQL text.
         const TEXT_BYTES_PER_OPERATION: usize = 32;
         let text = if let Op::Update(update) = &self.op { update.text() } else { "" };
         row.size() * (1 + text.len() / TEXT_BYTES_PER_OPERATION)

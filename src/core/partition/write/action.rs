@@ -1,4 +1,7 @@
 //! The action that an operation takes on its row: a pure function of the request and the current row.
+//!
+//! The stage `Resolve` calls [`choose_action`], which evaluates conditions such as "only if absent" or "only
+//! at this version", and then carries out the [`RowAction`]. Nothing in this file changes the partition.
 
 use std::sync::Arc;
 
@@ -24,33 +27,42 @@ use crate::{
     store::{Parts, Record, SourceMark},
 };
 
-/// The time to live of a written row, and the mark by which a resync may remove it earlier.
+/// The expiry of a written row, and its source tag. The tag names the source that has put the row, so that a
+/// resync of that source can remove the row before it expires.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lifetime {
-    /// Counted from the write; for ever if none.
+    /// The row expires after this time to live, counted from its entry. With `None`, it never does.
     New(Option<Ttl>, Option<SourceMark>),
-    /// Until the same time as before; for ever if none.
+    /// The row keeps the expiry time that it had. With `None`, it never expires.
     Kept(Option<Timestamp>, Option<SourceMark>),
 }
 
 impl Lifetime {
     /// The lifetime of a put with this time to live, or else with the map's.
     pub(super) fn of_put(ttl: Option<Ttl>, mark: Option<SourceMark>, map: &MapView) -> Self {
-        Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms })), mark)
+        let map_ttl = map.map.expiry.ttl_ms.map(|ms| Ttl { ms });
+        Lifetime::New(ttl.or(map_ttl), mark)
     }
 
-    /// The lifetime of an update of this row.
+    /// The lifetime of an update of this row, which changes neither its expiry time nor its source tag.
     pub(super) fn of_update(old: &Record) -> Self {
-        Lifetime::Kept(old.expires_at(), old.source_mark().filter(|_| !Mutant::UpdateDropsMark.is_on()))
+        let mark = if Mutant::UpdateDropsMark.is_on() { None } else { old.source_mark() };
+        Lifetime::Kept(old.expires_at(), mark)
     }
 
-    /// Gives a row the version, the expiry and the mark with which the next entry writes it.
+    /// Gives a row the version, the expiry time and the source tag with which the next entry writes it.
     #[inline]
     pub(super) fn stamp(self, row: &mut Parts<'_>, log: &LogWriter<'_>) {
-        (row.expires_at, row.source_mark) = match self {
-            Lifetime::New(ttl, mark) => (log.expires_at(ttl), mark),
-            Lifetime::Kept(expires_at, mark) => (expires_at, mark),
-        };
+        match self {
+            Lifetime::New(ttl, mark) => {
+                row.expires_at = log.expires_at(ttl);
+                row.source_mark = mark;
+            }
+            Lifetime::Kept(expires_at, mark) => {
+                row.expires_at = expires_at;
+                row.source_mark = mark;
+            }
+        }
         row.row_version = RowVersion(log.next_seq().0);
     }
 }
@@ -58,11 +70,11 @@ impl Lifetime {
 /// The effect of an operation, given the current row.
 #[derive(Debug)]
 pub(super) enum RowAction<'a> {
-    /// Nothing changes.
+    /// Nothing changes, and the operation gets this answer.
     Answer(Answer),
-    /// The row is written.
+    /// This packed row is written.
     Write(&'a Bytes, Lifetime),
-    /// The row is computed from this one.
+    /// The new row is computed from this one.
     Update(Record, Arc<Update>),
     /// Some columns of this row are set.
     Patch(Record, &'a Patch),
@@ -72,11 +84,11 @@ pub(super) enum RowAction<'a> {
     Remove(Record),
     /// This row's expiry changes.
     SetTtl(Record, Option<Ttl>),
-    /// The features of the entity are read, at this time and under this name.
+    /// The features of the key's entity are read. The fields are those of [`Op::Features`].
     Features(Option<Timestamp>, Option<&'a str>),
 }
 
-/// Evaluates the condition of an operation on the current row.
+/// Evaluates the condition of an operation on the current row, and chooses its action.
 pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map: &MapView) -> RowAction<'a> {
     match &op.request.op {
         Op::Put { value, mode, want_old, ttl } => match condition(*mode, current) {
@@ -99,22 +111,13 @@ pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map
         },
         Op::Update(update) => match current {
             Some(record) => RowAction::Update(record.clone(), update.clone()),
-            None => {
-                let error = Error::not_found("there is no row to update");
-                let mut labels =
-                    map.map.enrichment.labels.iter().filter_map(|label| map.map.schema()?.column(label));
-                let sets_label = labels.any(|at| update.assigns(at));
-                RowAction::Answer(Err(Box::new(if sets_label {
-                    map.explain_missing_row(error)
-                } else {
-                    error
-                })))
-            }
+            None => RowAction::Answer(Err(Box::new(missing_row_error(update, map)))),
         },
         Op::Patch(patch) => match current {
             Some(record) => RowAction::Patch(record.clone(), patch),
             None => RowAction::Answer(Ok(not_applied(None, false))),
         },
+        // An invocation is resolved twice: before its processor has run, and again with the output.
         Op::Invoke(invocation) => match &op.output {
             Some(output) => action_of_edit(&output.edit, current, map),
             None => RowAction::Invoke(invocation),
@@ -127,7 +130,8 @@ pub(super) fn choose_action<'a>(op: &'a Operation, current: Option<&Record>, map
     }
 }
 
-/// A processor creates a row as a put does, and changes one as an update does.
+/// The action for the output of a processor, which creates a row as a put does, and changes one as an update
+/// does.
 fn action_of_edit<'a>(edit: &'a RowEdit, current: Option<&Record>, map: &MapView) -> RowAction<'a> {
     match (edit, current) {
         (RowEdit::Write(value), Some(old)) => RowAction::Write(value, Lifetime::of_update(old)),
@@ -137,6 +141,7 @@ fn action_of_edit<'a>(edit: &'a RowEdit, current: Option<&Record>, map: &MapView
     }
 }
 
+/// The result of checking a put's mode against the current row.
 enum Condition {
     Met,
     NotMet,
@@ -144,18 +149,14 @@ enum Condition {
 }
 
 fn condition(mode: PutMode, current: Option<&Record>) -> Condition {
-    let met = match mode {
-        PutMode::Always | PutMode::Rescore | PutMode::DryRun | PutMode::History => true,
-        PutMode::IfAbsent => current.is_none(),
-        PutMode::IfPresent => current.is_some(),
-        PutMode::IfVersion(expected) => {
-            if current.map(Record::row_version) != Some(expected) {
-                return Condition::Conflict(conflict(expected, current));
-            }
-            true
-        }
-    };
-    if met { Condition::Met } else { Condition::NotMet }
+    match mode {
+        PutMode::Always | PutMode::Rescore | PutMode::DryRun | PutMode::History => Condition::Met,
+        PutMode::IfAbsent if current.is_none() => Condition::Met,
+        PutMode::IfPresent if current.is_some() => Condition::Met,
+        PutMode::IfAbsent | PutMode::IfPresent => Condition::NotMet,
+        PutMode::IfVersion(expected) if current.map(Record::row_version) == Some(expected) => Condition::Met,
+        PutMode::IfVersion(expected) => Condition::Conflict(conflict(expected, current)),
+    }
 }
 
 #[cold]
@@ -167,11 +168,21 @@ fn conflict(expected: RowVersion, current: Option<&Record>) -> Box<Error> {
     Box::new(Error::conflict(message).hint("read the row again, then retry with its current version"))
 }
 
+/// The error of an update that finds no row. One that sets a label gets a hint on why the row may be missing.
+fn missing_row_error(update: &Update, map: &MapView) -> Error {
+    let error = Error::not_found("there is no row to update");
+    let mut label_columns =
+        map.map.enrichment.labels.iter().filter_map(|label| map.map.schema()?.column(label));
+    let sets_label = label_columns.any(|column| update.assigns(column));
+    if sets_label { map.explain_missing_row(error) } else { error }
+}
+
+/// The outcome of an operation that leaves the row as it is.
 fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
     Outcome {
         applied: false,
         version: current.map(Record::row_version),
-        old: current.filter(|_| want_old).cloned(),
+        old: if want_old { current.cloned() } else { None },
         ..Outcome::default()
     }
 }
@@ -179,18 +190,16 @@ fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
 /// The row that an update computes from the current one.
 pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -> Result<Bytes> {
     let Some(schema) = map.map.schema() else {
-        return Err(Error::invalid(format!(
-            "the map `{}` is plain: its values have no columns",
-            map.map.name
-        )));
+        let message = format!("the map `{}` is plain: its values have no columns", map.map.name);
+        return Err(Error::invalid(message));
     };
+
+    // The update was compiled for one schema, and the partition may have another by now.
     if update.schema() != schema.id() {
-        return Err(Error::unavailable(format!(
-            "the map `{}` has changed its schema meanwhile",
-            map.map.name
-        ))
-        .hint("retry"));
+        let message = format!("the map `{}` has changed its schema meanwhile", map.map.name);
+        return Err(Error::unavailable(message).hint("retry"));
     }
+
     let row = RowRef::trusted(schema, old.value())?;
     Ok(update.apply(row, key.payload())?.into())
 }
@@ -198,5 +207,6 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
 /// The row that a patch makes of the current one.
 pub(super) fn patched(patch: &Patch, map: &MapView, old: &Record) -> Result<Bytes> {
     let schema = map.map.schema().ok_or_else(|| Error::internal("a patch was applied to a plain map"))?;
-    Ok(patch.apply(RowRef::trusted(schema, old.value())?)?.into())
+    let row = RowRef::trusted(schema, old.value())?;
+    Ok(patch.apply(row)?.into())
 }

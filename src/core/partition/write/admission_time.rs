@@ -1,5 +1,8 @@
-//! The admission time of a new event, in whose order a backfill replays the events of all partitions
-//! (protocol rule 67).
+//! The admission time of a new event: the moment at which the grid came to know it (protocol rule 67).
+//!
+//! A live event counts the events that were admitted before it, whatever their event times. A backfill has to
+//! give an old row the features that it would have got live, so it replays the events of all partitions in
+//! the order of their admission times. Each row stores that time in a hidden column.
 
 use embergrid_base::row::{ADMITTED, RowRef};
 use embergrid_definitions::{enrich::check_admission, rolling::Plan};
@@ -12,8 +15,10 @@ use crate::partition::commit::log_writer::LogWriter;
 /// microseconds.
 const MAX_BATCH_SKEW_US: u64 = 60_000_000;
 
-/// Cluster time in microseconds. Unlike partition time, it compares across partitions. A node that does not
-/// know it admits no event that windows count.
+/// Cluster time in microseconds. Unlike partition time, it can be compared across partitions.
+///
+/// A node that does not know cluster time falls back to partition time. It admits no event that windows count
+/// meanwhile.
 #[inline]
 pub(super) fn now_us(log: &LogWriter<'_>) -> i64 {
     log.env.now.cluster_us().unwrap_or_else(|| log.partition_time().as_micros())
@@ -31,14 +36,18 @@ pub(super) fn admission_time(
     row: RowRef<'_>,
 ) -> Result<i64> {
     let now_us = now_us(log);
+
+    // History says itself when its rows became known. Without that, a row counts as known from its event time
+    // on.
     if op.policy.defers_context {
         let stated_us = plan.admitted_us(row);
         check_admission(ADMITTED, stated_us, plan.stated_time(row), now_us)?;
         return Ok(stated_us);
     }
 
-    // A writer must not be able to put a live row into the past, where later backfills would let other rows
-    // see it.
+    // The partitions admit the rows of a batch in any order, so its sender dates them. That time must be
+    // close to the present: a writer must not be able to put a live row into the past, where later backfills
+    // would let other rows see it.
     match op.request.precedence.batch_time_us {
         Some(batch_us) if batch_us.get().abs_diff(now_us) <= MAX_BATCH_SKEW_US => Ok(batch_us.get()),
         _ => Ok(now_us),

@@ -1,5 +1,8 @@
-//! The stage `Append`: the producer of an operation appends its changes, together with its own record of
-//! progress.
+//! The stage `Append`: the last stage of every operation, whether it changes its row or is refused.
+//!
+//! The earlier stages end with a [`Completion`]. This one hands it to the code for the operation's
+//! [`Issuer`], which appends the changes in one log entry with its own record of progress: a client's answer
+//! for retries, a source's offset, or a job's position.
 
 use embergrid_types::Error;
 use smallvec::smallvec;
@@ -81,11 +84,15 @@ impl WritePath<'_> {
     ) -> Next {
         let is_unscored =
             matches!(completion.changes.first(), Some(Change::Put { new, .. }) if new.unscored());
+
         match op.issuer {
             Issuer::Client => self.complete_request(op, completion, effects),
             Issuer::Source(index) => self.complete_record(index, op, completion, effects),
             Issuer::Job(job) => self.complete_update(job, op, completion, effects),
         }
+
+        // Appending a row that lacks a score has queued it for scoring in the background. That score belongs
+        // to a live write, so drift monitoring is to count it.
         if is_unscored && op.policy.is_sampled {
             self.log.maintenance.rescoring.mark_live(&(op.request.map, op.request.key.clone()));
         }
@@ -97,12 +104,15 @@ impl WritePath<'_> {
 #[inline]
 pub(super) fn applied_outcome(op: &Op, change: &Change) -> Outcome {
     let want_old = matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. });
-    let (old, new) = change.row().map_or((None, None), |(_, old, new)| (old, new));
+    // The client of an update does not know the row that results.
+    let want_new = matches!(op, Op::Update(_));
+
+    let Some((_, old, new)) = change.row() else { return Outcome { applied: true, ..Outcome::default() } };
     Outcome {
         applied: true,
         version: new.map(Record::row_version),
-        old: old.filter(|_| want_old).cloned(),
-        record: new.filter(|_| matches!(op, Op::Update(_))).cloned(),
+        old: if want_old { old.cloned() } else { None },
+        record: if want_new { new.cloned() } else { None },
         ..Outcome::default()
     }
 }

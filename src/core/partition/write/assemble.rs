@@ -1,5 +1,13 @@
-//! The stage `Assemble`: builds the stored row from the write, the scores that have come and those that it
-//! keeps.
+//! The stage `Assemble`: builds the row that is stored, and the changes of its log entry.
+//!
+//! The write arrives with its values, features and context, and has waited for its scores. This stage adds:
+//!
+//! - The new scores, and those that the write keeps of the row that it replaces.
+//! - The *decisions*, which the rules of a binding derive from the row and its scores (protocol rule 78).
+//! - The *lineage*, which records the binding and model version behind each score.
+//!
+//! A write that lacks a required score is refused here, and a dry run is answered. Otherwise the row goes
+//! into one entry together with its events.
 
 use std::mem;
 
@@ -8,7 +16,7 @@ use embergrid_base::{
     row::{Editor, RowRef, Scalar},
 };
 use embergrid_definitions::rolling::RowId;
-use embergrid_types::{Error, Result};
+use embergrid_types::{BindingId, Error, Result};
 use smallvec::SmallVec;
 
 use super::{
@@ -24,7 +32,10 @@ use crate::{
         messages::effect::Effect,
         replica::{entry::Change, window_states::WindowChange},
         request::{Op, Outcome},
-        scores::{canary::Served, requests::ScoreSet},
+        scores::{
+            canary::{Served, ServedBy},
+            requests::ScoreSet,
+        },
     },
     store::{Lineage, Parts, Record},
 };
@@ -37,14 +48,18 @@ impl WritePath<'_> {
         mut write: Box<Write>,
         effects: &mut Vec<Effect>,
     ) -> Next {
+        // These two change below, while the rest of the write is only read.
         let mut row = mem::replace(&mut write.value, Vec::new().into());
         let mut scores = mem::take(&mut write.scores);
-        // A missing score of the old row may have arrived while the write waited.
+
+        // A score that the old row lacked may have been stored while the write waited. If the write keeps
+        // that one, it drops its own.
         if write.old.is_some() {
             scores.remove(|binding| write.kept.contains(binding));
         }
-        let completion =
-            Assembly { log: &self.log, op, write: &write }.complete(&mut row, &mut scores, effects);
+
+        let assembly = Assembly { log: &self.log, op, write: &write };
+        let completion = assembly.complete(&mut row, &mut scores, effects);
         self.append(op, completion, effects)
     }
 }
@@ -60,112 +75,156 @@ impl Assembly<'_> {
     /// The answer and the changes of the write, or its refusal if a required score is missing.
     fn complete(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Completion {
         let Assembly { op, write, .. } = *self;
-        let assignment = write.assignment.as_ref().filter(|_| op.policy.is_sampled && !write.is_pending);
-        let served = assignment.and_then(|assignment| {
-            Some((&assignment.stable, assignment.outcome(&write.map, &write.kept, scores)?))
-        });
-        let sample = |record: &Record| {
-            let (stable, by) = served?;
-            Some(Effect::Served(Served { map: stable.clone(), record: record.clone(), by }))
+        let is_live = op.policy.is_sampled && !write.is_pending;
+        let served_by = match &write.assignment {
+            Some(assignment) if is_live => assignment.outcome(&write.map, &write.kept, scores),
+            _ => None,
         };
+
+        // A rollout also counts the writes that are refused because a score is late.
         if let Err(error) = self.check_required(scores) {
-            effects.extend(sample(&Record::of(op.request.key.packed(), row)));
+            self.report_served(served_by, &Record::of(op.request.key.packed(), row), effects);
             return Completion::refusal(error);
         }
-        match self.record(row, scores, effects) {
-            Ok(new) if let Some(stored) = self.unchanged_event(&new) => self.repeat(stored),
-            Ok(new) if op.policy.stores => {
-                effects.extend(sample(&new));
-                if op.policy.is_sampled && !write.is_pending && !write.map.map.enrichment.labels.is_empty() {
-                    effects.extend(write.map.new_labels(write.old.as_ref(), &new).map(Effect::Labelled));
-                }
-                self.put(new)
-            }
-            Ok(record) => Completion::answer(Ok(Outcome { record: Some(record), ..Outcome::default() })),
-            Err(error) => Completion::refusal(error),
+
+        let new = match self.record(row, scores, effects) {
+            Ok(new) => new,
+            Err(error) => return Completion::refusal(error),
+        };
+        if let Some(stored) = self.unchanged_event(&new) {
+            return self.repeat(stored);
+        }
+        // A dry run only shows the row that it would have stored.
+        if !op.policy.stores {
+            return Completion::answer(Ok(Outcome { record: Some(new), ..Outcome::default() }));
+        }
+
+        self.report_served(served_by, &new, effects);
+        if is_live && !write.map.map.enrichment.labels.is_empty() {
+            effects.extend(write.map.new_labels(write.old.as_ref(), &new).map(Effect::Labelled));
+        }
+        self.put(new)
+    }
+
+    /// Tells a rollout which revision has served the row, so that it can compare the candidate with the
+    /// stable one.
+    fn report_served(&self, served_by: Option<ServedBy>, record: &Record, effects: &mut Vec<Effect>) {
+        if let Some(by) = served_by
+            && let Some(assignment) = &self.write.assignment
+        {
+            effects.push(Effect::Served(Served {
+                map: assignment.stable.clone(),
+                record: record.clone(),
+                by,
+            }));
         }
     }
 
+    /// Refuses a write that lacks a score without which it may not be stored.
     fn check_required(&self, scores: &ScoreSet) -> Result<()> {
         let requires_all = Mutant::RefusesAdmittedEvents.is_on() && self.write.event.is_some();
-        let Some(late) =
-            scores.missing().find(|binding| !self.op.may_lack(self.write, binding) || requires_all)
-        else {
-            return Ok(());
-        };
+        let late = scores.missing().find(|binding| !self.op.may_lack(self.write, binding) || requires_all);
+        let Some(late) = late else { return Ok(()) };
+
         Err(Error::deadline(format!("the score of the binding `{}` did not come in time", late.name))
             .hint("retry, or give the binding a longer deadline or `on_deadline = \"store_unscored\"`"))
     }
 
-    /// The row with its scores, decisions and lineage. That of a dry run has no version.
+    /// Packs the row with its scores, decisions and lineage. The row of a dry run gets no version.
     fn record(&self, row: &mut Draft, scores: &mut ScoreSet, effects: &mut Vec<Effect>) -> Result<Record> {
         let Assembly { log, op, write } = *self;
         let map = &*write.map;
         let key = op.request.key.packed();
-        // A row that no window counts yet needs its place too, for the features that are added later.
+
+        // A new row of a map with rolling features stores the seq that creates it, which is its place in the
+        // order of admission. A row that no window counts yet needs that too, for the features that are added
+        // later.
         let is_new = write.event.is_some() || (write.old.is_none() && op.policy.stores);
         if is_new && let Some(plan) = &map.rolling {
-            scores.fill_row_or_refuse(map, row, &[(plan.created, Scalar::I64(log.next_seq().0 as i64))]);
+            let created = Scalar::I64(log.next_seq().0 as i64);
+            scores.fill_row_or_refuse(map, row, &[(plan.created, created)]);
         } else {
             write.kept.fill_row(map, row, write.old.as_ref())?;
             scores.fill_row(map, row, &[])?;
         }
         self.add_decisions(row, effects)?;
+
         let mut parts = Parts::of(key, row);
         if write.old.is_some() {
             parts.lineage = write.kept.lineage(write.old.as_ref());
         }
-        scores.marked_lineage(map, key, row).for_each(|from| parts.lineage.push(from));
+        for lineage in scores.marked_lineage(map, key, row) {
+            parts.lineage.push(lineage);
+        }
         self.flag_decisive(&mut parts.lineage);
+
         if op.policy.stores {
-            let settled = write.kept.bindings.len() + scores.lineage().count();
+            // A row that is flagged as unscored gets its missing scores in the background (rule 23). History
+            // gets them after its replay instead.
+            let settled_bindings = write.kept.bindings.len() + scores.lineage().count();
+            let lacks_scores = settled_bindings < map.bindings.len() && !write.is_pending;
             parts.unscored = match &write.old {
-                // The scores that a stored event is still owed come in the background.
+                // A stored event is still owed the scores that it was owed before.
                 Some(stored) if op.meets_stored_event(write) => stored.unscored(),
-                _ => settled < map.bindings.len() && !write.is_pending && !Mutant::StoresUnmarked.is_on(),
+                _ => lacks_scores && !Mutant::StoresUnmarked.is_on(),
             };
             write.lifetime.stamp(&mut parts, log);
         }
         Ok(Record::new(&parts))
     }
 
-    /// Flags the scores that the new decisions have read, because later revisions may read others.
+    /// Flags the scores on which a decision of the row rests. The row has to record that, because the rules
+    /// of a later revision may read other scores.
     fn flag_decisive(&self, lineage: &mut [Lineage<'_>]) {
-        let Write { map, kept, .. } = self.write;
-        let new = || {
-            map.deciders
-                .iter()
-                .filter(|decider| self.op.policy.gets_decisions && !kept.decided.contains(&decider.binding))
-        };
-        for from in lineage.iter_mut().filter(|from| !from.is_refused()) {
-            from.is_decisive = (from.is_decisive && kept.has_decision)
-                || new().any(|decider| {
-                    map.owner(from.binding).is_some_and(|binding| decider.reads_scores_of(binding))
-                });
+        for score in lineage {
+            if score.is_refused() {
+                continue;
+            }
+            let stays_decisive = score.is_decisive && self.write.kept.has_decision;
+            score.is_decisive = stays_decisive || self.is_read_by_new_decision(score.binding);
         }
     }
 
-    /// Adds the decisions that the scored row does not keep.
+    /// Whether a decision that this write makes, and does not just keep, reads the scores of a binding.
+    fn is_read_by_new_decision(&self, id: BindingId) -> bool {
+        if !self.op.policy.gets_decisions {
+            return false;
+        }
+
+        let Write { map, kept, .. } = self.write;
+        let mut deciders = map.deciders.iter().filter(|decider| !kept.decided.contains(&decider.binding));
+        deciders.any(|decider| map.owner(id).is_some_and(|binding| decider.reads_scores_of(binding)))
+    }
+
+    /// Makes the decisions that the scored row does not keep, and writes them into it.
     fn add_decisions(&self, row: &mut Draft, effects: &mut Vec<Effect>) -> Result<()> {
         let Assembly { op, write, .. } = *self;
-        if !op.policy.gets_decisions || write.map.deciders.len() == write.kept.decided.len() {
+        let keeps_all = write.map.deciders.len() == write.kept.decided.len();
+        if !op.policy.gets_decisions || keeps_all {
             return Ok(());
         }
-        let mixed = write.assignment.as_ref().filter(|_| Mutant::MixesRevisions.is_on());
-        let map = mixed.map_or(&write.map, |assignment| &assignment.stable);
+
+        let map = match &write.assignment {
+            Some(assignment) if Mutant::MixesRevisions.is_on() => &assignment.stable,
+            _ => &write.map,
+        };
         let deciders = map.deciders.iter().filter(|decider| !write.kept.decided.contains(&decider.binding));
-        match map.decide(deciders, op.request.key.payload(), row) {
-            Ok(decided) => {
-                effects.extend(decided.into_iter().filter(|_| op.policy.is_counted).map(Effect::Decided));
-                Ok(())
+        let decisions = match map.decide(deciders, op.request.key.payload(), row) {
+            Ok(decisions) => decisions,
+            // The decisions make the row too long. An admitted event is stored in any case (rule 29).
+            Err(_) if write.event.is_some() => return Ok(()),
+            Err(error) => return Err(error),
+        };
+
+        if op.policy.is_counted {
+            for decided in decisions {
+                effects.push(Effect::Decided(decided));
             }
-            // An admitted event is stored in any case (rule 29).
-            Err(_) if write.event.is_some() => Ok(()),
-            Err(error) => Err(error),
         }
+        Ok(())
     }
 
-    /// The stored event, if the `new` row has nothing to add to it.
+    /// The stored event, if the write goes to one and the `new` row has nothing to add to it.
     #[inline]
     fn unchanged_event(&self, new: &Record) -> Option<&Record> {
         let Assembly { op, write, .. } = *self;
@@ -173,8 +232,8 @@ impl Assembly<'_> {
             return None;
         }
 
-        // The new version tells a dead letter of the same source that a later record has confirmed the labels
-        // (rule 100).
+        // A source's update is stored even if it changes nothing. Its new version tells the retry of an older
+        // dead letter of that source that a later record has confirmed the labels (rule 100).
         if op.policy.is_batched && matches!(op.request.op, Op::Patch(_)) {
             return None;
         }
@@ -185,7 +244,8 @@ impl Assembly<'_> {
         (repacked == new.value()).then_some(stored)
     }
 
-    /// The stored answer. Nothing is appended, so subscribers and sinks do not get the event a second time.
+    /// Answers a write that repeats a stored event with that event. The row is not written again, so
+    /// subscribers and sinks do not get it a second time.
     fn repeat(&self, stored: &Record) -> Completion {
         let change = Change::Put { map: self.op.request.map, old: Some(stored.clone()), new: stored.clone() };
         let outcome = self.outcome(&change, stored.clone());
@@ -197,6 +257,7 @@ impl Assembly<'_> {
     fn outcome(&self, change: &Change, record: Record) -> Outcome {
         let Assembly { op, write, .. } = *self;
         let overwrote = op.meets_stored_event(write) && matches!(op.request.op, Op::Put { .. });
+        let ignored = if write.ignored.is_empty() { None } else { Some(write.ignored.clone().into()) };
 
         Outcome {
             record: Some(record),
@@ -204,7 +265,7 @@ impl Assembly<'_> {
             overwrote,
             unordered: write.is_unordered,
             uncounted: write.uncounted.clone(),
-            ignored: (!write.ignored.is_empty()).then(|| write.ignored.clone().into()),
+            ignored,
             ..applied_outcome(&op.request.op, change)
         }
     }
@@ -219,15 +280,24 @@ impl Assembly<'_> {
         let put = Change::Put { map, old, new: new.clone() };
         let outcome = self.outcome(&put, new);
 
-        let mut changes =
-            SmallVec::with_capacity(1 + usize::from(write.event.is_some()) + write.outgoing.events.len());
+        let capacity = 1 + usize::from(write.event.is_some()) + write.outgoing.events.len();
+        let mut changes = SmallVec::with_capacity(capacity);
         changes.push(put);
+
+        // Every replica folds the event into the window state of the row's own entity.
         if let Some(admitted) = &write.event {
             changes.push(Change::Window { map, change: WindowChange::Event(admitted.event.clone()) });
-            changes.extend(latest);
         }
+        if let Some(latest) = latest {
+            changes.push(latest);
+        }
+
+        // The events for other entities go into the outbox, and are delivered after the commit (rule 62).
         let events = write.outgoing.events.iter().map(|event| (RowId::of(op.request.key.packed()), event));
-        outbox_puts(log.next_position(), map, events).for_each(|put| changes.push(put));
+        for outbox_put in outbox_puts(log.next_position(), map, events) {
+            changes.push(outbox_put);
+        }
+
         Completion {
             answer: Ok(outcome),
             changes,
@@ -239,9 +309,9 @@ impl Assembly<'_> {
 
     /// Whether the replaced row came too late to get its rolling features.
     fn old_was_too_late(&self) -> bool {
-        self.write.map.rolling.as_ref().zip(self.write.old.as_ref()).is_some_and(|(plan, old)| {
-            let ready = self.log.head.ready_series(self.op.request.map);
-            RowRef::trusted(&plan.schema, old.value()).is_ok_and(|row| plan.was_too_late(row, ready))
-        })
+        let Some(plan) = &self.write.map.rolling else { return false };
+        let Some(old) = &self.write.old else { return false };
+        let ready = self.log.head.ready_series(self.op.request.map);
+        RowRef::trusted(&plan.schema, old.value()).is_ok_and(|row| plan.was_too_late(row, ready))
     }
 }

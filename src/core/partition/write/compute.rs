@@ -1,5 +1,11 @@
-//! The stage `Compute`: computed columns, and then the choice of the revision that serves the complete row
-//! (protocol rule 80).
+//! The stage `Compute`: evaluates the computed columns of a row, and chooses the revision that scores it.
+//!
+//! Computed columns are expressions over the row's other columns, including its features and its context, so
+//! they come after those.
+//!
+//! During a rollout, a binding has a *candidate* revision beside the *stable* one. As a *canary*, the
+//! candidate serves a share of the entities. A write is scored and decided wholly by one of the two (protocol
+//! rule 80), and from here on `write.map` is the view of the map that has that revision.
 
 use super::{
     Next, Stage, WritePath,
@@ -15,8 +21,11 @@ impl WritePath<'_> {
     pub(super) fn compute(&self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
         let map = &write.map;
         let key = &op.request.key;
+
         let report = |incident| {
-            effects.extend(op.policy.is_counted.then(|| Effect::Incident(map.map.clone(), incident)))
+            if op.policy.is_counted {
+                effects.push(Effect::Incident(map.map.clone(), incident));
+            }
         };
         if let Some(value) = map.with_computed(key, &write.value, report) {
             write.value = value.into();
@@ -27,11 +36,16 @@ impl WritePath<'_> {
             return Next::Go(Stage::Score(write));
         }
 
-        let canary = map
-            .canary_for(key, &write.value, self.log.env.me)
-            .filter(|_| !map.has_stable_refusal(op.kept_scores(&write).lineage(write.old.as_ref())));
+        // A row that keeps a refusal by the stable revision is exempt from the canary. The candidate's view
+        // would take the refusal for an outdated one, and drop it.
+        let mut canary = map.canary_for(key, &write.value, self.log.env.me);
+        if canary.is_some() && map.has_stable_refusal(op.kept_scores(&write).lineage(write.old.as_ref())) {
+            canary = None;
+        }
+
         let by = if canary.is_some() { ServedBy::Candidate } else { ServedBy::Stable };
-        write.assignment = map.candidate.is_some().then(|| Assignment { stable: map.clone(), by });
+        write.assignment =
+            if map.candidate.is_some() { Some(Assignment { stable: map.clone(), by }) } else { None };
         if let Some(canary) = canary {
             write.map = canary.clone();
         }

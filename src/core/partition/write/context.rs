@@ -1,5 +1,15 @@
-//! The stage `Context`: a write asks the partitions of its sections for their values (protocol rules 59 to
-//! 61, and 111).
+//! The stage `Context`: a write reads values from other partitions (protocol rules 59 to 61, and 111).
+//!
+//! The context of a row has *sections*. Each is a lookup of another map's row, or the windows of another
+//! entity, and is read from the primary that holds that record. The write sends all its reads at once, and is
+//! parked. Messages may be lost, so it wakes up in between to repeat the reads that are still open. Each
+//! answer is copied into the row as it arrives.
+//!
+//! A section that has no answer by the deadline is *missed*. That does not refuse the write: the section's
+//! columns stay null, and the row's status column names it.
+//!
+//! A lookup of long values takes two round trips. The target first answers with their size alone. The write
+//! then reserves that much memory, and reads again.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -22,13 +32,13 @@ use crate::partition::{
     request::OpId,
 };
 
-/// The copies of a looked-up value while it is written: in the answer, the draft, the stored row and the
-/// entry for the backups.
+/// The number of copies of a looked-up value that exist while it is written: in the answer, the draft, the
+/// stored row and the entry for the backups.
 const COPIES: usize = 4;
 
 impl WritePath<'_> {
-    /// Sends the open reads of a write, and waits until they are answered or due again. Once none is open or
-    /// their time is up, the write goes on, and the deadlines of its scores begin.
+    /// Sends the open reads of a write, and waits until they are answered or must be repeated. Once none is
+    /// open or their time is up, the write goes on.
     pub(super) fn context(
         &mut self,
         op: &mut Operation,
@@ -41,6 +51,7 @@ impl WritePath<'_> {
             // A cut-over may have retired a lookup, which nobody answers any more.
             reads.open.retain(|open| enricher.section(open.section).is_some());
             let needed_bytes = reads.needed_bytes();
+
             if !reads.open.is_empty() && now_us < reads.until_us {
                 let id = self.table.id_for(op);
                 if needed_bytes > 0 {
@@ -50,27 +61,36 @@ impl WritePath<'_> {
                         self.table.awaiting_memory.insert(id);
                     }
                 }
-                let until_us = Some(reads.send((id, op), &write, enricher, &self.log, effects));
-                return Next::Wait { stage: Stage::Context(write, reads), until_us };
+
+                let wake_us = reads.send(id, op, &write, enricher, &self.log, effects);
+                return Next::Wait { stage: Stage::Context(write, reads), until_us: Some(wake_us) };
             }
 
-            // A client can retry a refused write. An admitted event is never refused (rule 29), nor is a
-            // record that later ones of its batch may have overtaken: those miss the lookup.
+            // A write that has waited for memory in vain is refused, so that its client can retry. But an
+            // admitted event is never refused (rule 29), nor is a source's record that later ones of its
+            // batch may have overtaken: those miss the lookup.
             if needed_bytes > 0 && write.event.is_none() && !op.policy.is_batched {
                 return Next::Go(Stage::refusal(no_memory(needed_bytes)));
             }
 
             let missed = section_names(enricher, |section| reads.has_missed(section));
             if op.policy.is_counted {
-                let incidents = missed.iter().map(|name| Incident::MissedRead((*name).to_owned()));
-                effects.extend(incidents.map(|incident| Effect::Incident(write.map.map.clone(), incident)));
+                for &name in &missed {
+                    effects
+                        .push(Effect::Incident(write.map.map.clone(), Incident::MissedRead(name.to_owned())));
+                }
             }
             if let Some(marked) = mark_missed(enricher, &write.value, &missed) {
                 write.value = marked.into();
             }
         }
+
+        // The write sends no more reads, so later rows of its batch must not wait for the ranks that it has
+        // left.
         skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
         write.is_unordered = reads.is_unordered;
+
+        // The wait for context does not count against the deadlines of the scores.
         op.score_from_us = now_us;
         Next::Go(Stage::Compute(write))
     }
@@ -78,24 +98,27 @@ impl WritePath<'_> {
     /// Reserves memory for the looked-up values of a write, and adds the permit. Returns false if the write
     /// must wait.
     fn reserve_lookups(&self, op: &Operation, bytes: usize, permits: &mut Vec<MemoryPermit>) -> bool {
-        // Writes get memory in their order. A later event could otherwise hold it while it waits for an
-        // earlier one.
+        // Writes get memory in their order of arrival. Otherwise a later event could hold the memory while it
+        // waits for an earlier event, which waits for that memory.
         let id = self.table.id_for(op);
         if self.table.awaiting_memory.first().is_some_and(|first| *first < id) {
             return false;
         }
+
         // Admitted events are stored even on a full node, so they must not grow there.
         if op.policy.stores && self.log.refusing_node().is_some() {
             return false;
         }
 
+        // A node without a budget does not limit lookups.
         let Some(memory) = &self.log.env.lookup_memory else { return true };
         let Some(permit) = memory.try_reserve(bytes) else { return false };
         permits.push(permit);
         true
     }
 
-    /// Takes the size of looked-up values that were too long for their read.
+    /// Handles the answer that the looked-up values have this many bytes, more than the read allowed. Once no
+    /// other answer is outstanding, the write wakes up to reserve the memory.
     pub(crate) fn handle_too_long(&mut self, read: ReadId, bytes: usize, effects: &mut Vec<Effect>) {
         let id = OpId(read.operation);
         if let Some(Parked { op, stage: Stage::Context(_, reads), .. }) = self.table.parked.get_mut(&id)
@@ -106,7 +129,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Takes the notice that a read waits for its turn.
+    /// Handles the notice that a read has arrived, and is held until the earlier rows of its batch have been
+    /// answered.
     pub(crate) fn handle_held(&mut self, read: ReadId) {
         if let Some(Parked { op, stage: Stage::Context(write, reads), .. }) =
             self.table.parked.get_mut(&OpId(read.operation))
@@ -116,7 +140,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Takes the answer to one read. Answers may be late or repeated.
+    /// Handles the answer to one read, and wakes the write if it was the last. Answers may be late or
+    /// repeated.
     pub(crate) fn handle_values(&mut self, read: ReadId, values: Option<&[u8]>, effects: &mut Vec<Effect>) {
         let id = OpId(read.operation);
         if let Some(Parked { op, stage: Stage::Context(write, reads), .. }) = self.table.parked.get_mut(&id)
@@ -135,7 +160,7 @@ fn no_memory(bytes: usize) -> Error {
     .hint("retry with fewer writes at a time, look up shorter columns, or raise `node.memory_limit`")
 }
 
-/// The names of some sections, each once.
+/// The names of the sections that `is_among` selects, each once.
 pub(super) fn section_names(enricher: &Enricher, is_among: impl Fn(&Section) -> bool) -> Vec<&str> {
     let mut names = Vec::new();
     for section in enricher.active().filter(|section| is_among(section)) {
@@ -146,34 +171,48 @@ pub(super) fn section_names(enricher: &Enricher, is_among: impl Fn(&Section) -> 
     names
 }
 
-/// The packed row with a status that also names these missed sections; none if there are none.
+/// The packed row with a status that names these missed sections, besides those that it names already.
+/// Returns `None` if the row stays as it is.
 fn mark_missed(enricher: &Enricher, row: &[u8], missed: &[&str]) -> Option<Vec<u8>> {
-    let column = enricher.context.filter(|_| !missed.is_empty())?.status;
+    if missed.is_empty() {
+        return None;
+    }
+
+    // An overwrite inherits the status of the stored row, and so the sections that were missed then.
+    let status_column = enricher.context?.status;
     let inherited = enricher.status(RowRef::trusted(&enricher.schema, row).ok()?);
     let is_missed = |Section { name, .. }: &Section| {
         missed.contains(&name.as_str()) || inherited.is_some_and(|status| status.has_missed(name))
     };
-    let status = ContextStatus::Missed(&section_names(enricher, is_missed).join(",")).text();
-    let zeroed = Mutant::ZeroForMissedRead.is_on().then(|| with_zeros(enricher, row)).flatten();
+    let names = section_names(enricher, is_missed).join(",");
+    let status = ContextStatus::Missed(&names).text();
+
+    let zeroed = if Mutant::ZeroForMissedRead.is_on() { with_zeros(enricher, row) } else { None };
     let row = zeroed.as_deref().unwrap_or(row);
+
     // A row that is too long for the names must at least not say that it was served.
-    with_scores(&enricher.schema, row, &[(column, Scalar::Str(&status))])
-        .or_else(|_| with_scores(&enricher.schema, row, &[(column, Scalar::Null)]))
+    with_scores(&enricher.schema, row, &[(status_column, Scalar::Str(&status))])
+        .or_else(|_| with_scores(&enricher.schema, row, &[(status_column, Scalar::Null)]))
         .ok()
 }
 
-/// The row of the known fault that takes a missed read for an entity without events.
+/// The row that the simulator's deliberate fault `ZeroForMissedRead` stores: it takes a missed read for an
+/// entity without events.
 fn with_zeros(enricher: &Enricher, packed: &[u8]) -> Option<Vec<u8>> {
     let row = RowRef::trusted(&enricher.schema, packed).ok()?;
-    let empty =
-        enricher.active().filter_map(|section| section.read(None, Timestamp(0), SchemaId(u32::MAX), None));
-    let empty = Vec::from_iter(empty);
-    let zeros = empty.iter().flat_map(|features| features.iter()).filter(|(column, _)| row.is_null(*column));
-    with_scores(&enricher.schema, packed, &Vec::from_iter(zeros)).ok()
+    let empty_sections: Vec<_> = enricher
+        .active()
+        .filter_map(|section| section.read(None, Timestamp(0), SchemaId(u32::MAX), None))
+        .collect();
+    let empty_values = empty_sections.iter().flat_map(|features| features.iter());
+    let zeros: Vec<_> = empty_values.filter(|(column, _)| row.is_null(*column)).collect();
+    with_scores(&enricher.schema, packed, &zeros).ok()
 }
 
-/// Puts the values of one section into the row of a write. Returns whether that was the last answer that it
-/// waited for.
+/// Puts the values of one section into the row of a write, and closes its read. `values` is a packed row, or
+/// `None` if the target has none to give.
+///
+/// Returns whether that was the last answer that the write waited for.
 fn take_values(
     write: &mut Write,
     reads: &mut Reads,
@@ -181,30 +220,44 @@ fn take_values(
     id: ReadId,
     values: Option<&[u8]>,
 ) -> bool {
-    let Some((enricher, index)) = write.map.enricher.as_ref().zip(reads.find(id)) else { return false };
-    // The answer of a partition with a later schema is asked for again when this one has cut over.
+    let Some(enricher) = &write.map.enricher else { return false };
+    let Some(index) = reads.find(id) else { return false };
+
+    // A partition with a later schema may answer with a row that this one cannot read yet. The read then
+    // stays open, and a repeat succeeds after the cut-over.
     let Ok(values) = values.map(|values| RowRef::trusted(&enricher.schema, values)).transpose() else {
         return false;
     };
-    let is_complete = values.zip(enricher.section(id.section)).is_some_and(|(values, section)| {
-        let take = |editor: &mut Editor<'_>| match &reads.refresh {
-            Some(refresh) => editor.copy(values, section.columns().filter(|column| refresh.renews(*column))),
-            None => editor.copy(values, section.columns()),
-        };
-        write.value.edit(&enricher.schema, values.bytes().len(), take).is_ok()
-            && (section.counts_rows() || enricher.status(values).is_none())
-    });
-    // The entity's partition may not know yet which features lack expired rows. The view that has found them
-    // ready does.
-    if let Some(section) = enricher.section(id.section).filter(|section| section.has_horizons()) {
-        // Making columns null cannot fail, because the row only gets shorter.
-        _ = write
-            .value
-            .edit(&enricher.schema, 0, |editor| editor.unset(section.incomplete_columns(reads.at)));
+
+    let mut is_complete = false;
+    if let Some(section) = enricher.section(id.section) {
+        if let Some(values) = values {
+            let copy = |editor: &mut Editor<'_>| match &reads.refresh {
+                Some(refresh) => {
+                    editor.copy(values, section.columns().filter(|column| refresh.renews(*column)))
+                }
+                None => editor.copy(values, section.columns()),
+            };
+            let is_copied = write.value.edit(&enricher.schema, values.bytes().len(), copy).is_ok();
+
+            // An answer has a status only if windows over labels have lost a value (rule 94).
+            is_complete = is_copied && (section.counts_rows() || enricher.status(values).is_none());
+        }
+
+        // A feature is missing while its window reaches back to rows that had expired before its backfill.
+        // The entity's partition may not know that yet, but this write's view, which has found the feature
+        // ready, does.
+        if section.has_horizons() {
+            // Making columns null cannot fail, because the row only gets shorter.
+            let incomplete = section.incomplete_columns(reads.at);
+            _ = write.value.edit(&enricher.schema, 0, |editor| editor.unset(incomplete));
+        }
     }
     if !is_complete && !id.only_announces {
         reads.missed.push(id.section);
     }
+
+    // The read has used the row's rank at its window state, so that need not be skipped later.
     let answered = reads.open.remove(index);
     turns.retain(|turn| !answered.takes(turn));
     !reads.awaits_answer()

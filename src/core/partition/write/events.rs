@@ -1,5 +1,9 @@
-//! Rolling features on the write path: a write that creates a row is admitted as an event, and gets the
-//! features of its entity's window state (protocol rules 27 to 29 and 31).
+//! Rolling features on the write path (protocol rules 27 to 29 and 31).
+//!
+//! A *rolling feature* aggregates the earlier events of a row's entity, such as the number of a card's
+//! payments in the last hour. It is read from the entity's *window state*, a summary of those events. The
+//! stage `Prepare` calls [`Events::add_features`] for every new row. That writes the features into the row,
+//! and then *admits* the row as an event: from then on, later events count it, even before it is committed.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -33,8 +37,8 @@ use crate::{
     store::Record,
 };
 
-/// The largest window state that is folded while it is read. The result stays in memory until the commit, so
-/// larger ones wait for that.
+/// The largest window state into which an event is folded at once, in the same pass that reads its features.
+/// The result stays in memory until the commit, so larger states are only folded then.
 const MAX_EARLY_FOLD_BYTES: usize = 4 << 10;
 
 /// Computes the rolling features of one map.
@@ -45,7 +49,7 @@ pub(super) struct Events<'a, 'b> {
 }
 
 impl<'a, 'b> Events<'a, 'b> {
-    /// None for a map without rolling features.
+    /// Returns `None` for a map without rolling features.
     pub(super) fn of(log: &'a mut LogWriter<'b>, view: &'a MapView) -> Option<Self> {
         Some(Events { log, view, plan: view.rolling.as_ref()? })
     }
@@ -58,20 +62,24 @@ impl<'a, 'b> Events<'a, 'b> {
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
-        if !self.view.counts_events() {
-            // Features that are added later will need the time of its admission.
-            let plan = self.plan;
-            let admitted_us =
-                admission_time(op, self.log, plan, RowRef::trusted(&plan.schema, &write.value)?)?;
-            let known = [(plan.admitted, Scalar::I64(admitted_us))];
-            write.value = with_known(&plan.schema, &write.value, plan.columns(), &known)?.into();
-            return Ok(());
+        if self.view.counts_events() {
+            return self.admit(op, write, false, effects);
         }
-        self.admit(op, write, false, effects)
+
+        // The map has no active feature, so the row is no event now. It still records its admission time,
+        // which the backfill of features that are added later will need.
+        let plan = self.plan;
+        let row = RowRef::trusted(&plan.schema, &write.value)?;
+        let admitted_us = admission_time(op, self.log, plan, row)?;
+        let known = [(plan.admitted, Scalar::I64(admitted_us))];
+        write.value = with_known(&plan.schema, &write.value, plan.columns(), &known)?.into();
+        Ok(())
     }
 
-    /// Reads the features again that a dry run over a stored event renews: `unseen`, if the run tries another
-    /// value.
+    /// Reads those features of a stored event again that `refresh` renews.
+    ///
+    /// That happens in a dry run that tries another value for the event. A feature of the kind `unseen`,
+    /// which says whether the row's value is new for its entity, must then describe that value.
     pub(super) fn renew(&self, op: &Operation, write: &mut Write, refresh: &Refresh) -> Result<()> {
         let plan = self.plan;
         if !plan.columns().any(|column| refresh.renews(column)) {
@@ -97,8 +105,8 @@ impl<'a, 'b> Events<'a, 'b> {
         Ok(())
     }
 
-    /// Reads the features of a new row, and admits its event. `is_replaced` says that the row's time was in
-    /// the future, and is the present by now.
+    /// Reads the features of a new row, and admits its event. `is_replaced` says that the row stated a time
+    /// in the future, which has been replaced by the present.
     fn admit(
         &mut self,
         op: &Operation,
@@ -112,35 +120,50 @@ impl<'a, 'b> Events<'a, 'b> {
         let now = self.log.partition_time();
         let entity = entity_of(&request.key)?;
         let definition = self.log.head.definition(map)?;
+
+        // A write counts all admitted events. A dry run counts only the committed ones, because its reply
+        // does not wait for events that a failover may still lose.
         let store = &self.log.state.store;
-        let record = match op.policy.stores {
-            // The reply to a dry run does not wait for events that may yet be lost, so it must not count
-            // them.
-            false => committed(store, map, entity.packed()),
-            true => self.log.head.entities.latest(store, map, entity.packed()),
+        let record = if op.policy.stores {
+            self.log.head.entities.latest(store, map, entity.packed())
+        } else {
+            committed(store, map, entity.packed())
         };
         let window_state = window_state_in(record.as_ref());
+
+        // Find out whether the event is in the future, late, or too late to get features.
         let row = RowRef::trusted(&plan.schema, &write.value)?;
-        let stated = plan.stated_time(row);
-        // Without features of its own entity, an event is late for nothing here.
-        let untimely = plan
-            .untimely(window_state, stated, now)
-            .filter(|how| *how == Untimely::Future || !plan.is_retired());
-        if let Some(how) = untimely.filter(|_| op.policy.is_counted) {
+        let stated_time = plan.stated_time(row);
+        let untimely = match plan.untimely(window_state, stated_time, now) {
+            // If the features of its own entity are all retired, there is nothing here to be late for.
+            Some(how) if how != Untimely::Future && plan.is_retired() => None,
+            untimely => untimely,
+        };
+        if let Some(how) = untimely
+            && op.policy.is_counted
+        {
             effects.push(Effect::Untimely(self.view.map.clone(), how));
         }
-        let time = plan.event_time(stated, now)?;
-        if time != stated {
+
+        // A time in the future is refused, unless the map has `future = "now"`. Then the row gets the present
+        // time, and starts over.
+        let time = plan.event_time(stated_time, now)?;
+        if time != stated_time {
             write.value =
                 with_scores(&plan.schema, &write.value, &[(plan.time, Scalar::Timestamp(time))])?.into();
             return self.admit(op, write, true, effects);
         }
+
+        // Pack the event: the values that the row contributes to the window state.
         let steps = StepBudget::for_row();
         let source = Source::row(row, request.key.payload(), &steps);
-        let failed = &mut report_window_error(self.view, op, effects);
-        let event = Record::of(entity.packed(), &plan.event(&source, time, is_replaced, failed)?);
+        let on_failure = &mut report_window_error(self.view, op, effects);
+        let event = Record::of(entity.packed(), &plan.event(&source, time, is_replaced, on_failure)?);
+
+        // The features come from the state before the event, because an event never counts itself.
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
-        let (mut features, after) = if op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES {
+        let folds_early = op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES;
+        let (mut features, after) = if folds_early {
             let (features, folded) =
                 plan.read_and_fold((window_state, &definition.layout), ready, Event(event.value()), &source);
             (features, Some(folded))
@@ -148,18 +171,23 @@ impl<'a, 'b> Events<'a, 'b> {
             (plan.features(window_state, ready, time, Some(&source)), None)
         };
         remove_incomplete(self.log, self.view, plan, time, &mut features);
+
         let values = features.values();
         let admitted_us = admission_time(op, self.log, plan, row)?;
         write.value.edit(&plan.schema, text_bytes(&values), |editor| {
             editor.set(plan.admitted, Scalar::I64(admitted_us))?;
             editor.set_known(plan.columns(), &values)
         })?;
-        drop(values);
-        drop(features);
         write.is_late = untimely == Some(Untimely::Late);
         write.is_too_late = untimely == Some(Untimely::TooLate);
+
+        // These borrow from the window state, which moves into the `Fold`.
+        drop(values);
+        drop(features);
+
+        // Nothing can refuse the write any more, so later events may count it.
         if op.policy.stores {
-            // History is expected to lie far behind the live events.
+            // History is expected to lie far behind the live events, and does not make outliers of them.
             let overtakes_outliers = !op.policy.defers_context && window_state.overtakes_outliers(time.0);
             let change = WindowChange::Event(event.clone());
             self.log.head.entities.admit(map, Fold { before: record, change, definition, after });
@@ -169,14 +197,17 @@ impl<'a, 'b> Events<'a, 'b> {
     }
 }
 
-/// A callback that counts the failed `where` of the feature in a column.
+/// A callback that reports to the metrics that the `where` condition of a feature has failed on the row. Its
+/// argument is the feature's column.
 pub(super) fn report_window_error(
     view: &MapView,
     op: &Operation,
     effects: &mut Vec<Effect>,
 ) -> impl FnMut(usize) {
     move |column| {
-        if let Some(schema) = view.map.schema().filter(|_| op.policy.is_counted) {
+        if op.policy.is_counted
+            && let Some(schema) = view.map.schema()
+        {
             effects.push(Effect::Incident(view.map.clone(), Incident::window_error(schema, column)));
         }
     }

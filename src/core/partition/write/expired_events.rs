@@ -1,12 +1,17 @@
-//! High-water marks of the event times of expired rows, by which jobs know that rows are missing (protocol
-//! rules 67 and 91).
+//! The expiry of rows, and the *horizons* that it raises (protocol rules 67 and 91).
 //!
-//! The settings of a map cannot tell: rows have their own TTLs, and a label may come just before its row
-//! expires. The map's table of [marks](MapId::marks) has one for each timestamp column that clients write,
-//! since windows over any of them may be added later.
+//! A backfill or a rebuild computes window states from the stored rows. If rows have expired, a window that
+//! reaches back to them would silently come out too low. So each partition records a horizon: the latest
+//! event time among its expired rows. A feature whose window reaches back to the horizon is missing instead.
 //!
-//! When features of the map's own entity are added, the mark of the event time is copied. Their window states
-//! lack the events up to that time, and have all that expire afterwards.
+//! The settings of a map cannot tell this time: rows have their own TTLs, and a label may come just before
+//! its row expires. The horizons are rows of a [hidden table](MapId::marks) of the map, and rise in the entry
+//! that expires a row. There is one for each timestamp column that clients write, since windows over any of
+//! them may be added later.
+//!
+//! When features of the map's own entity are added, their backfill ends by copying the horizon of the event
+//! time. Their window states lack the events up to that time, but have all that expire afterwards, so the
+//! copy does not rise with later expiries.
 
 use embergrid_base::row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS};
 use embergrid_definitions::rolling::{Features, Horizons, Plan};
@@ -26,44 +31,53 @@ use crate::{
     store::Record,
 };
 
-/// The id of the mark of the first column. Lower ids are those of partitions.
+/// The id of the first column's horizon. The lower ids in the same table are those of partitions, and hold
+/// the delivery watermarks of their events.
 pub(crate) const FIRST_ID: u64 = 1 << 16;
-/// The id of the copy for the features that begin with series 0.
+/// The id of the first copied horizon. A copy belongs to a range of series (the parts of a window state) that
+/// were added together, and its id adds the index of the first of them.
 const FIRST_SERIES_ID: u64 = FIRST_ID + MAX_COLUMNS as u64;
 
-/// The value of a mark: an event time, rounded up to seconds so that few expiries raise it.
+/// The stored form of a horizon: an event time, rounded up to seconds so that few expiries raise it. Zero
+/// means that no row has expired.
 type Seconds = u64;
 
 impl WritePath<'_> {
-    /// Appends the expiry of a row. A latest row turns silent first.
+    /// Appends the expiry of a row, together with the horizons that it raises. A row of a latest map may be
+    /// flagged as silent instead, and expire later.
     pub(crate) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
         if let Some(flagged) = self.log.flag_silent(map, &old) {
             return self.log.append(NewEntry::of(flagged), effects);
         }
-        let marks = self.view.maps.get(&map).and_then(|view| {
-            Some(self.raise_expired(map, RowRef::trusted(view.map.schema()?, old.value()).ok()?))
-        });
+
+        let raised = self.raise_horizons(map, &old);
         let mut entry = NewEntry::of(Change::Expire { map, old });
-        entry.changes.extend(marks.into_iter().flatten());
+        entry.changes.extend(raised);
         self.log.append(entry, effects);
     }
 
-    /// The changes that raise the marks to the times of a row, but not beyond the latest time that an event
-    /// can have now.
-    fn raise_expired(&self, map: MapId, row: RowRef<'_>) -> Vec<Change> {
-        let schema = row.schema();
+    /// The changes that raise the horizons to the times of an expired row.
+    fn raise_horizons(&self, map: MapId, expired: &Record) -> Vec<Change> {
+        let Some(view) = self.view.maps.get(&map) else { return Vec::new() };
+        let Some(schema) = view.map.schema() else { return Vec::new() };
+        let Ok(row) = RowRef::trusted(schema, expired.value()) else { return Vec::new() };
+
+        // A horizon never falls, so a timestamp far in the future must not raise it beyond the latest time
+        // that an event can have now.
         let latest_ms = self.log.partition_time().0.saturating_add(MAX_AHEAD_MS);
 
+        let positions = Positions(&self.log);
         let mut changes = Vec::new();
-        for (at, column) in schema.columns().iter().enumerate() {
-            if column.kind == Kind::Timestamp
-                && !column.is_generated()
-                && let Some(time_ms) = row.i64(at)
-            {
-                // A mark of 0 is none, so times before 1970 are rounded up too.
-                let seconds: Seconds = time_ms.min(latest_ms).max(1).unsigned_abs().div_ceil(1_000);
-                let raised = Positions(&self.log).raise(map.marks(), column_id(schema, at), &seconds);
-                changes.extend(raised.map(|(change, _)| change));
+        for (index, column) in schema.columns().iter().enumerate() {
+            if column.kind != Kind::Timestamp || column.is_generated() {
+                continue;
+            }
+            let Some(time_ms) = row.i64(index) else { continue };
+
+            // Zero would mean that nothing has expired, so times before 1970 are rounded up too.
+            let seconds: Seconds = time_ms.min(latest_ms).max(1).unsigned_abs().div_ceil(1_000);
+            if let Some((change, _)) = positions.raise(map.marks(), column_id(schema, index), &seconds) {
+                changes.push(change);
             }
         }
         changes
@@ -80,28 +94,35 @@ impl WritePath<'_> {
         horizons
     }
 
-    /// The changes that record the present horizon for the series of the map's own entity from `first` on,
-    /// whose backfill ends.
+    /// The changes that copy the present horizon for the series of the map's own entity from `first` on,
+    /// whose backfill ends now.
     pub(crate) fn record_seed_horizon(&self, view: &MapView, first: usize) -> Vec<Change> {
         let Some(plan) = &view.rolling else { return Vec::new() };
         let positions = Positions(&self.log);
         let table = view.map.id.marks();
         let expired: Seconds = positions.get(table, column_id(&plan.schema, plan.time));
 
-        let seeded = plan.additions().filter(|series| series.end > first);
-        let raised = seeded
-            .filter_map(|series| positions.raise(table, FIRST_SERIES_ID + series.start as u64, &expired));
-        raised.map(|(change, _)| change).collect()
+        let mut changes = Vec::new();
+        for series in plan.additions() {
+            if series.end > first
+                && let Some((change, _)) =
+                    positions.raise(table, FIRST_SERIES_ID + series.start as u64, &expired)
+            {
+                changes.push(change);
+            }
+        }
+        changes
     }
 
-    /// Fails if a timely event could still count a row that has expired here, in the windows of a map or a
-    /// section.
+    /// Fails if an event that is not too late could still count a row that has expired here. A rebuild would
+    /// lose that row. `id` names the windows: those of the map, or of one of its context sections.
     pub(crate) fn check_unexpired(&self, view: &MapView, id: MapId) -> Result<()> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let definition = self.log.head.definitions.get(&id).ok_or_else(behind)?;
         time_column(view, id).ok_or_else(behind)?;
-        let expired = newest_expired(&self.log, view, id).map_or(0, |time| time.0);
-        let until = Timestamp(definition.layout.reach_ms().saturating_add(expired));
+
+        let horizon_ms = newest_expired(&self.log, view, id).map_or(0, |time| time.0);
+        let until = Timestamp(definition.layout.reach_ms().saturating_add(horizon_ms));
         if until <= self.log.env.now.wall.known()? {
             return Ok(());
         }
@@ -111,49 +132,59 @@ impl WritePath<'_> {
     }
 }
 
-/// The horizon of a map or a section: no row that has expired here had a later event for it. None if no such
-/// row has expired.
+/// The horizon of a map or a section: no row that has expired here had a later event for it. `None` if no
+/// such row has expired.
 pub(crate) fn newest_expired(log: &LogWriter<'_>, view: &MapView, id: MapId) -> Option<Timestamp> {
-    read_mark(log, view.map.id, column_id(view.map.schema()?, time_column(view, id)?))
+    let schema = view.map.schema()?;
+    let column = time_column(view, id)?;
+    read_mark(log, view.map.id, column_id(schema, column))
 }
 
-/// Takes those features of the map's own entity out of a read at the time `at` whose backfill lacked rows
-/// that they count.
+/// Removes those of the `features` at `time` that would be too low: they were added to the map later, and
+/// their windows reach back to rows that had expired before their backfill.
 #[inline]
 pub(crate) fn remove_incomplete(
     log: &LogWriter<'_>,
     view: &MapView,
     plan: &Plan,
-    at: Timestamp,
+    time: Timestamp,
     features: &mut Features<'_>,
 ) {
     if view.added_features.is_empty() {
         return;
     }
+
     for series in plan.additions() {
         if let Some(horizon) = read_mark(log, view.map.id, FIRST_SERIES_ID + series.start as u64) {
-            features.remove(plan.incomplete_columns(series, at, horizon));
+            features.remove(plan.incomplete_columns(series, time, horizon));
         }
     }
 }
 
+/// The horizon with this id, if it has ever been raised.
 fn read_mark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
-    let expired: Seconds = Positions(log).get(map.marks(), id);
-    (expired > 0).then(|| Timestamp(i64::try_from(expired.saturating_mul(1_000)).unwrap_or(i64::MAX)))
+    let seconds: Seconds = Positions(log).get(map.marks(), id);
+    if seconds == 0 {
+        return None;
+    }
+    Some(Timestamp(i64::try_from(seconds.saturating_mul(1_000)).unwrap_or(i64::MAX)))
 }
 
-/// The id of a column's mark. A column's index changes when others are added before it, but its place in a
-/// packed row does not.
+/// The id of a column's horizon. It is based on the column's place in a packed row, which never changes,
+/// while its index does when others are added before it.
 fn column_id(schema: &Schema, column: usize) -> u64 {
     FIRST_ID + schema.slot(column).map_or(0, |slot| slot.rank() as u64)
 }
 
-/// The column of the latest time at which a map or a section counts a row.
+/// The column of the latest time at which a map or a section counts a row. That is the event time, except for
+/// windows over a label, which count a row from the time of that label.
 fn time_column(view: &MapView, id: MapId) -> Option<usize> {
-    let created = view.rolling.as_ref()?.time;
+    let event_time = view.rolling.as_ref()?.time;
     if id == view.map.id {
-        return Some(created);
+        return Some(event_time);
     }
+
     let mut sections = view.enricher.as_ref()?.sections.iter().filter_map(|section| section.windows());
-    Some(sections.find(|windows| windows.id == id)?.on.map_or(created, |label| label.time))
+    let windows = sections.find(|windows| windows.id == id)?;
+    Some(windows.on.map_or(event_time, |label| label.time))
 }

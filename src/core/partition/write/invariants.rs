@@ -1,4 +1,8 @@
 //! The invariants of parked operations. The simulator and the unit tests check them between inputs.
+//!
+//! A parked operation is one that waits in a stage of the write path. Its id is entered in several
+//! structures: key locks, timers, score requests and queues. An id that is left behind in one of them would
+//! block other writes for ever, and an operation that is in none would never wake up.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +14,8 @@ impl WritePath<'_> {
     pub(crate) fn assert_invariants(&self) {
         let table = &*self.table;
         assert!(table.ready.is_empty(), "the run queue is not drained");
+
+        // The first operation in a key's queue holds the lock, and all others wait in the stage `Lock`.
         for (key, queue) in table.locks.queues() {
             for (index, id) in queue.iter().enumerate() {
                 let parked = table.parked.get(id).expect("a lock has a parked owner");
@@ -21,12 +27,13 @@ impl WritePath<'_> {
                 );
             }
         }
-        let timers = table.parked.iter().filter_map(|(id, parked)| Some((parked.until_us?, *id)));
-        assert_eq!(
-            timers.collect::<BTreeSet<_>>(),
-            table.deadlines.keys().collect(),
-            "a timer has a parked owner"
-        );
+
+        // The queue of timers has exactly the deadlines of the parked operations.
+        let timers: BTreeSet<_> =
+            table.parked.iter().filter_map(|(id, parked)| Some((parked.until_us?, *id))).collect();
+        assert_eq!(timers, table.deadlines.keys().collect::<BTreeSet<_>>(), "a timer has a parked owner");
+
+        // Every score request and every place in a queue belongs to a parked operation.
         for (ticket, id) in self.log.score_requests.of_operations() {
             let binding = table.write(id).and_then(|write| write.scores.binding(ticket));
             assert!(binding.is_some(), "a ticket has no waiter");
@@ -45,6 +52,8 @@ impl WritePath<'_> {
             table.awaiting_memory.iter().all(|id| table.parked.contains_key(id)),
             "a write that waits for memory is not parked"
         );
+
+        // No operation is still parked although its wait is over.
         for Parked { op, stage, until_us } in table.parked.values() {
             let is_blocked = match stage {
                 Stage::Lock => !table.locks.is_free(op.lock_key()),

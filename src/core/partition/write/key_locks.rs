@@ -1,4 +1,8 @@
 //! Per-key FIFO locks.
+//!
+//! An operation that waits, for example for its scores, holds the lock of its key, so that no other write
+//! changes the row meanwhile (protocol rule 7). These locks block no thread: they are queues of parked
+//! operations, and the caller wakes the next holder.
 
 use smallvec::SmallVec;
 
@@ -17,7 +21,7 @@ impl KeyLocks {
         self.queues.is_empty() || !self.queues.contains_key(&key)
     }
 
-    /// Enters the queue of a key.
+    /// Enters the queue of a key. The operation holds the lock at once if the queue was empty.
     pub(super) fn acquire(&mut self, key: MapKeyHash, op: OpId) {
         self.queues.entry(key).or_default().push(op);
     }
@@ -31,8 +35,10 @@ impl KeyLocks {
             self.queues.remove(&key);
             return None;
         }
+
         queue.remove(index);
-        queue.first().copied().filter(|_| index == 0)
+        let was_holder = index == 0;
+        if was_holder { queue.first().copied() } else { None }
     }
 
     /// The queue of each locked key, with the holder first.
@@ -51,7 +57,9 @@ mod tests {
     fn three_in_line() -> KeyLocks {
         let mut locks = KeyLocks::default();
         assert!(locks.is_free(A));
-        (1..=3).for_each(|op| locks.acquire(A, OpId(op)));
+        for op in 1..=3 {
+            locks.acquire(A, OpId(op));
+        }
         locks
     }
 

@@ -3,16 +3,22 @@
 use super::{Next, Stage, WritePath, operation::Operation};
 
 impl WritePath<'_> {
-    /// Passes if the key is free. The lock is only taken when an operation is parked: until then, nothing
-    /// else runs.
+    /// Lets the operation go on if its key is free, and otherwise makes it wait.
+    ///
+    /// This does not take the lock. No other operation runs until this one ends or is parked, so the lock is
+    /// only taken then, and an operation that never waits pays nothing for it.
     #[inline]
     pub(super) fn lock(&mut self, op: &Operation) -> Next {
         if self.table.locks.is_free(op.lock_key()) {
-            Next::Go(Stage::Resolve)
-        } else if op.policy.is_batched && self.table.ingestion.postpone_if_behind(op) {
-            Next::Done
-        } else {
-            Next::Wait { stage: Stage::Lock, until_us: op.request.deadline_us }
+            return Next::Go(Stage::Resolve);
         }
+
+        // A source's record cannot wait for its key behind earlier records of its batch. The batch starts it
+        // again when those are appended.
+        if op.policy.is_batched && self.table.ingestion.postpone_if_behind(op) {
+            return Next::Done;
+        }
+
+        Next::Wait { stage: Stage::Lock, until_us: op.request.deadline_us }
     }
 }

@@ -1,10 +1,22 @@
 //! The path of a write at its primary, from its admission by a [producer](super::producers) to its log entry.
 //!
-//! An operation passes the [`Stage`]s from top to bottom, and skips those that its map does not need. A stage
-//! is the function and the file of its name. It returns [`Next`], and never calls another stage. Only
-//! [`WritePath::advance`] parks an operation, and only [`WritePath::wake`] resumes it. A cut-over sends it
-//! back to an earlier stage. An operation that waits after `Lock` holds its key, unless it is a dry run. An
-//! event is a new row of an event map; rules are those of `docs/internals/protocol.md`.
+//! Between its arrival and its entry, a write may need rolling features, context from other partitions and
+//! the scores of models. Some of these take a while, and the primary must go on with other writes meanwhile.
+//! So each *operation* (an admitted request) is a small state machine, whose state is its [`Stage`].
+//!
+//! An operation passes the stages from top to bottom, and skips those that its map does not need. A stage is
+//! the function and the file of its name. It returns [`Next`] instead of calling the next stage, with the one
+//! exception of `Append`. An operation that has to wait is *parked* in the [`OperationTable`]. Only
+//! [`WritePath::advance`] parks an operation, and only [`WritePath::wake`] resumes it. A *cut-over*, at which
+//! the partition switches to another version of the catalog, may send it back to an earlier stage.
+//!
+//! Invariants:
+//! - An operation that waits after `Lock` holds the lock of its key, unless it is a dry run. So no other
+//!   write changes its row meanwhile.
+//! - An *event*, which is a new row of an event map, cannot be refused once `Prepare` has admitted it: later
+//!   events may have counted it already.
+//!
+//! The numbered rules are those of `docs/internals/protocol.md`.
 
 use self::{
     append::Completion,
@@ -21,8 +33,8 @@ use crate::partition::{
 /// The position of an operation on the path, with the data that it has there.
 #[derive(Debug)]
 enum Stage {
-    /// **Waits for its key**, behind earlier operations on it. The request's deadline refuses it. A source
-    /// may start it again instead.
+    /// **Waits for its key**, behind earlier operations on it. The request's deadline refuses it. A source's
+    /// record may instead be postponed, and start again later.
     Lock,
     /// Chooses the action, given the latest version of the row. Refusals, removals and rows that gain no
     /// values go on to `Append`.
@@ -39,7 +51,7 @@ enum Stage {
     /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
     Compute(Box<Write>),
     /// **Waits for its scores**, once for each stage of chained models (rule 102). At the binding's deadline,
-    /// it goes on, and `Assemble` marks or refuses the row.
+    /// it goes on, and `Assemble` either stores the row with a pending score or refuses it.
     Score(Box<Write>),
     /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its source**
     /// (rule 71), without a deadline.
@@ -68,14 +80,14 @@ impl WritePath<'_> {
                 Stage::Append(completion) => self.append(&mut op, *completion, effects),
             };
             match next {
-                Next::Go(next) => stage = next,
+                Next::Go(next_stage) => stage = next_stage,
                 Next::Wait { stage, until_us } => return self.park(op, stage, until_us),
                 Next::Done => return self.table.unlock(&op),
             }
         }
     }
 
-    /// Runs a new operation.
+    /// Runs a new operation until it waits or ends.
     #[inline]
     pub(crate) fn start(&mut self, request: Box<Request>, issuer: Issuer, effects: &mut Vec<Effect>) {
         let hash = self.log.state.store.hash(request.key.packed());
@@ -86,20 +98,21 @@ impl WritePath<'_> {
 
 /// The result of a stage.
 enum Next {
+    /// The operation continues with this stage at once.
     Go(Stage),
-    /// The operation is parked until a [`Wake`](wake::Wake), which is `Deadline` at `until_us` on the
-    /// monotonic clock.
-    Wait {
-        stage: Stage,
-        until_us: Option<u64>,
-    },
+    /// The operation is parked until a [`Wake`](wake::Wake) resumes it. If nothing else has by `until_us` on
+    /// the monotonic clock, `Wake::Deadline` does.
+    Wait { stage: Stage, until_us: Option<u64> },
+    /// The operation has ended, and releases its key.
     Done,
 }
 
 /// The parts of a primary that an operation needs.
 pub(crate) struct WritePath<'a> {
     pub(crate) log: LogWriter<'a>,
+    /// The parked operations and their locks.
     pub(crate) table: &'a mut OperationTable,
+    /// The catalog in effect at the end of the log.
     pub(crate) view: &'a View,
 }
 

@@ -1,4 +1,8 @@
-//! An operation, and the row that it is about to write.
+//! The two pieces of state that travel through the stages of a write.
+//!
+//! An [`Operation`] is an admitted request, and exists from the first stage to the last. A [`Write`] is the
+//! row that the operation is about to store. It exists only if the map adds values to the row, such as
+//! features or scores, and collects them from `Prepare` to `Assemble`.
 
 use std::{cell::OnceCell, sync::Arc};
 
@@ -26,26 +30,27 @@ use crate::{
     store::{KeyHash, Record},
 };
 
-/// Retries of one request that wait for its answer together. A further one displaces the oldest.
+/// The most retries of one request that wait for its answer together. A further one displaces the oldest.
 const MAX_RETRIES: usize = 8;
 
 /// An admitted request.
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub(crate) request: Box<Request>,
+    /// The hash of the request's key in the store.
     pub(super) hash: KeyHash,
     pub(crate) issuer: Issuer,
     pub(super) policy: Policy,
     /// The id that it got when it was first parked. An operation that never waits has no id, and takes no
     /// lock.
     pub(crate) id: Option<OpId>,
-    /// The origins of the request's retries, which get the same answer.
+    /// The reply addresses of the request's retries, which get the same answer.
     pub(crate) retries: Vec<Origin>,
-    /// The tokens of the request that are yet to be checked and recorded. An operation that starts over has
-    /// used them.
+    /// A copy of the request's tokens, which order it among the writes of its client. Each is taken out when
+    /// it is checked or recorded, so an operation that starts over does not use it twice.
     pub(super) precedence: Precedence,
-    /// The start of its score deadlines: its admission, or the end of its wait for a processor, context or a
-    /// failed candidate.
+    /// The time from which its score deadlines count: its admission, or the end of its wait for a processor,
+    /// for context or for a candidate model that failed.
     pub(super) score_from_us: u64,
     /// The output of its processor, once that has run.
     pub(crate) output: Option<Box<ProcessorOutput>>,
@@ -74,7 +79,7 @@ impl Operation {
         }
     }
 
-    /// The name of its key's lock.
+    /// The hash under which its key is locked.
     pub(super) fn lock_key(&self) -> MapKeyHash {
         MapKeyHash::of(self.request.map, self.hash)
     }
@@ -84,21 +89,24 @@ impl Operation {
         log.latest(self.request.map, self.hash, self.request.key.packed())
     }
 
-    /// Attaches a retry of the request. Returns the retry that this one displaces.
+    /// Attaches a retry of the request. Returns the reply address of the retry that this one displaces.
     pub(crate) fn add_retry(&mut self, origin: Origin) -> Option<Origin> {
-        let displaced = (self.retries.len() == MAX_RETRIES).then(|| self.retries.remove(0));
+        let displaced = if self.retries.len() == MAX_RETRIES { Some(self.retries.remove(0)) } else { None };
         self.retries.push(origin);
         displaced
     }
 
-    /// Whether its write may be stored without the score of this binding. An admitted event always may (rule
-    /// 29), also if the features were retired and the binding has changed since.
+    /// Whether its write may be stored without the score of this binding.
+    ///
+    /// An admitted event always may, because nothing refuses it (rule 29). That holds even if the map's
+    /// features have been retired since, and the binding now requires its score.
     pub(super) fn may_lack(&self, write: &Write, binding: &Compiled) -> bool {
         let is_optional = binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored;
         write.event.is_some() || (is_optional && !self.policy.needs_all_scores)
     }
 
-    /// Whether its write is one over a stored event, whose features, scores and decisions stay (rule 28).
+    /// Whether its write goes to a row that an event map has already. The features, scores and decisions of
+    /// such a row stay as they are (rule 28).
     #[inline]
     pub(super) fn meets_stored_event(&self, write: &Write) -> bool {
         write.old.is_some()
@@ -107,19 +115,29 @@ impl Operation {
             && !Mutant::CountsOverwrites.is_on()
     }
 
-    /// The scores that its write can keep of the old row.
+    /// The scores and decisions that its write takes over from the row that it replaces.
     #[inline]
     pub(super) fn kept_scores(&self, write: &Write) -> KeptScores {
-        let old = write.old.as_ref().filter(|_| self.policy.keeps_scores);
-        let stable = write.assignment.as_ref().map_or(&write.map, |assignment| &assignment.stable);
-        match old.and_then(|old| self.overwrite(&write.map, old, &write.value).ok()) {
-            Some(overwrite) if self.meets_stored_event(write) => KeptScores::of_event(&overwrite),
-            Some(overwrite) => KeptScores::find(&overwrite, stable, &write.scores),
-            None => KeptScores::default(),
+        let Some(old) = &write.old else { return KeptScores::default() };
+        if !self.policy.keeps_scores {
+            return KeptScores::default();
         }
+        let Ok(overwrite) = self.overwrite(&write.map, old, &write.value) else {
+            return KeptScores::default();
+        };
+
+        // A stored event keeps all of them. Any other row keeps those whose inputs are unchanged (rule 57).
+        if self.meets_stored_event(write) {
+            return KeptScores::of_event(&overwrite);
+        }
+        let stable = match &write.assignment {
+            Some(assignment) => &assignment.stable,
+            None => &write.map,
+        };
+        KeptScores::find(&overwrite, stable, &write.scores)
     }
 
-    /// Compares its packed row with the one that it replaces.
+    /// Sets up the comparison of the packed row `new` with the row that it replaces.
     #[inline]
     pub(super) fn overwrite<'a>(
         &self,
@@ -148,7 +166,8 @@ pub(crate) struct Write {
     /// The packed row, without scores and decisions.
     pub(crate) value: Draft,
     pub(super) lifetime: Lifetime,
-    /// The view that serves the row: its map's, or that of the candidate.
+    /// The compiled map under which the row is scored: the stable one, or the one with the candidate model if
+    /// a canary has chosen this row.
     pub(crate) map: Arc<MapView>,
     /// The row that it replaces.
     pub(super) old: Option<Record>,
@@ -158,7 +177,7 @@ pub(crate) struct Write {
     pub(super) is_late: bool,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,
-    /// Whether it has stopped waiting for its turn in its batch.
+    /// Whether it has stopped waiting for the earlier rows of its batch, and so may not count them.
     pub(super) is_unordered: bool,
     /// The first fixed column in which a source's record differs from the stored event.
     pub(super) differing_column: Option<usize>,
@@ -168,11 +187,11 @@ pub(crate) struct Write {
     pub(super) ignored: Vec<String>,
     /// The events for the windows of other entities.
     pub(super) outgoing: Outgoing,
-    /// The memory of its long looked-up values.
+    /// The reservations of memory for its long looked-up values. They end when the write is dropped.
     pub(super) lookup_permits: Vec<MemoryPermit>,
-    /// Whether the row is history that awaits its replay, and is not scored before.
+    /// Whether the row is history that awaits its replay. It is not scored until then.
     pub(super) is_pending: bool,
-    /// The revision that serves the row, in a map with a candidate.
+    /// The revision that serves the row, if one of the map's bindings has a candidate.
     pub(super) assignment: Option<Assignment>,
     /// The scores and decisions that it keeps of `old`, from the stage `Score` on.
     pub(super) kept: KeptScores,
@@ -203,12 +222,14 @@ impl Write {
         })
     }
 
-    /// Reads the old row again after a wait. A score that it lacked may have been added, and is then kept.
+    /// Reads the old row again after a wait. The key's lock keeps other writes away, but a score that the row
+    /// lacked may have been added meanwhile, and is then kept.
     pub(super) fn refresh_old(&mut self, op: &Operation, log: &LogWriter<'_>) {
         // An event replaces no row.
         if self.event.is_some() {
             return;
         }
+
         let latest = op.latest_row(log);
         if self.old != latest {
             self.old = latest;

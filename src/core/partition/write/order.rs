@@ -1,5 +1,12 @@
-//! The stage `Order`: scores come in any order, but the events of an entity (protocol rule 30) and the
-//! records of a batch (rule 71) are appended in the order of their admission.
+//! The stage `Order`: makes a write wait for its predecessors.
+//!
+//! Writes are scored in parallel, and their scores come in any order. But two kinds of writes must be
+//! appended in the order of their admission:
+//!
+//! - The events of one entity, because each has counted the earlier ones. A failover loses only the end of
+//!   the log, and so no event that a committed one has counted (protocol rule 30).
+//! - The records of one batch of a source, because each raises the offset up to which all records count as
+//!   applied (rule 71).
 
 use embergrid_base::mutant::Mutant;
 
@@ -17,7 +24,11 @@ impl WritePath<'_> {
         if !self.has_turn(op, &write) {
             return Next::Wait { stage: Stage::Order(write), until_us: None };
         }
-        if let Some((event, id)) = write.event.as_ref().zip(op.id)
+
+        // An event that was parked leaves its entity's queue. The next one there may go on as soon as this
+        // one is appended.
+        if let Some(event) = &write.event
+            && let Some(id) = op.id
             && let Some(next) = self.log.head.entities.dequeue(op.request.map, event, id)
         {
             self.table.wake_next(next, Wake::Turn);
@@ -25,13 +36,16 @@ impl WritePath<'_> {
         Next::Go(Stage::Assemble(write))
     }
 
-    /// Whether no earlier write of its entity or its batch is parked.
+    /// Whether the write has no predecessor: no earlier write of its entity or its batch is parked.
     #[inline]
     pub(super) fn has_turn(&self, op: &Operation, write: &Write) -> bool {
-        let first =
+        let first_event =
             write.event.as_ref().and_then(|event| self.log.head.entities.first(op.request.map, event));
-        (first.is_none() || first == op.id || Mutant::EventsOvertake.is_on())
-            && (!op.policy.is_batched || self.table.ingestion.is_next(op))
+        let is_behind_event = first_event.is_some() && first_event != op.id;
+        if is_behind_event && !Mutant::EventsOvertake.is_on() {
+            return false;
+        }
+        !op.policy.is_batched || self.table.ingestion.is_next(op)
     }
 }
 

@@ -1,5 +1,8 @@
-//! A label that follows the table of a source belongs to that source (protocol rule 97). The next change of
-//! the table's row would silently undo the value of any other writer, so that writer is refused.
+//! Protects the labels that belong to a source (protocol rule 97).
+//!
+//! A *label* is a column whose value becomes known later, such as `is_fraud`. If a source connector copies it
+//! from a table, the label belongs to that source. The next change of the table's row would silently undo the
+//! value of any other writer, so the stage `Prepare` refuses such a writer.
 
 use embergrid_base::row::{Kind, RowRef, Scalar};
 use embergrid_types::{Error, Result};
@@ -11,11 +14,14 @@ use super::{
 };
 
 impl WritePath<'_> {
-    /// Refuses a write that changes a label of a source other than its own. The labels of `write` must be
-    /// settled already, so that a repeated put, whose labels are outdated, changes none.
+    /// Refuses a write that changes a label which belongs to a source, unless it comes from that source.
+    ///
+    /// The labels of `write` must be merged with the stored ones already. Otherwise a repeated put, which
+    /// still has the labels of its first attempt, would seem to change them.
     pub(super) fn check_owned_labels(&self, op: &Operation, write: &Write) -> Result<()> {
         let Some(owned) = self.view.owned_labels.get(&op.request.map) else { return Ok(()) };
-        let (Some(old), Some(schema)) = (&write.old, write.map.map.schema()) else { return Ok(()) };
+        let Some(old) = &write.old else { return Ok(()) };
+        let Some(schema) = write.map.map.schema() else { return Ok(()) };
 
         // A dry run stores nothing, and an administrator may correct anything.
         if !op.policy.stores || op.policy.corrects {
@@ -23,7 +29,10 @@ impl WritePath<'_> {
         }
 
         let own_labels: &[usize] = match op.issuer {
-            Issuer::Source(index) => &self.table.ingestion.record(op, index).1.labels,
+            Issuer::Source(index) => {
+                let (_, rules) = self.table.ingestion.record(op, index);
+                &rules.labels
+            }
             Issuer::Client | Issuer::Job(_) => &[],
         };
         let old = RowRef::trusted(schema, old.value())?;
@@ -39,7 +48,8 @@ impl WritePath<'_> {
         let error =
             if op.issuer == Issuer::Client { Error::conflict(message) } else { Error::invalid(message) };
         Err(error.hint(format!(
-            "change it in the table, or write a label of your own; with `columns.{name} = \"NULL\"` the source leaves it to other writers"
+            "change it in the table, or write a label of your own; with `columns.{name} = \"NULL\"` the \
+             source leaves it to other writers"
         )))
     }
 }
@@ -47,7 +57,9 @@ impl WritePath<'_> {
 /// Whether a label differs between two rows. For a `bool`, false and null mean the same.
 fn changes_label(old: RowRef<'_>, new: RowRef<'_>, column: usize) -> bool {
     if old.schema().columns()[column].kind == Kind::Bool {
-        return (old.value(column) == Scalar::Bool(true)) != (new.value(column) == Scalar::Bool(true));
+        let was_true = old.value(column) == Scalar::Bool(true);
+        let is_true = new.value(column) == Scalar::Bool(true);
+        return was_true != is_true;
     }
     old.differs(&new, column)
 }

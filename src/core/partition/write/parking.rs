@@ -1,5 +1,12 @@
-//! Parked operations, and the resources that they hold: a key lock, a timer, a share of the admission limits,
-//! and their places in the queues of their entity and their batch.
+//! Parked operations: those that wait in a stage of the write path, for example for their key or their
+//! scores.
+//!
+//! Most operations run from their first stage to their last at once, and never appear here. One that has to
+//! wait is moved into the [`OperationTable`]. Only then does it get an id, and the resources that it holds
+//! while others run: the lock of its key, a timer, a share of the admission limits, and its places in the
+//! queues of its entity and its batch.
+//!
+//! An operation may be parked several times. It keeps its id, its lock and its places in between.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -30,14 +37,18 @@ use crate::{
 pub(crate) struct OperationTable {
     pub(super) parked: IntMap<OpId, Parked>,
     pub(crate) locks: KeyLocks,
+    /// The timers of the parked operations, by their time on the monotonic clock.
     pub(super) deadlines: SortedQueue<(u64, OpId)>,
     /// The run queue: operations that another one has unblocked. It is drained before the next input.
     pub(super) ready: VecDeque<(OpId, Wake)>,
     pub(super) predecessors: Predecessors,
     /// The parked writes that wait for the memory of their looked-up values.
     pub(super) awaiting_memory: BTreeSet<OpId>,
+    /// The batches of sources.
     pub(crate) ingestion: Ingestion,
+    /// The batches of update jobs.
     pub(crate) updates: Updates,
+    /// The last id that was given to an operation.
     last_id: u64,
 }
 
@@ -46,19 +57,23 @@ pub(crate) struct OperationTable {
 pub(super) struct Parked {
     pub(super) op: Operation,
     pub(super) stage: Stage,
+    /// The time of its timer, if it has one.
     pub(super) until_us: Option<u64>,
 }
 
 impl OperationTable {
-    /// The id under which the running operation is parked if it waits now.
+    /// The id under which the running operation is parked if it waits now. A stage needs it in advance, to
+    /// name the operation in its requests.
     pub(super) fn id_for(&self, op: &Operation) -> OpId {
         op.id.unwrap_or(OpId(self.last_id + 1))
     }
 
-    /// Releases the key of an operation, if it has taken or awaited the lock.
+    /// Releases the key of an operation, if it has taken or awaited the lock, and schedules the next holder.
     #[inline]
     pub(super) fn unlock(&mut self, op: &Operation) {
-        if let Some(next) = op.id.and_then(|id| self.locks.release(op.lock_key(), id)) {
+        if let Some(id) = op.id
+            && let Some(next) = self.locks.release(op.lock_key(), id)
+        {
             self.ready.push_back((next, Wake::Key));
         }
     }
@@ -68,7 +83,7 @@ impl OperationTable {
         self.ready.push_front((id, wake));
     }
 
-    /// Lets a parked operation wait until another time.
+    /// Moves the timer of a parked operation to another time.
     pub(super) fn reset_timer(&mut self, id: OpId, until_us: u64) {
         let Some(parked) = self.parked.get_mut(&id) else { return };
         if let Some(old_us) = parked.until_us.replace(until_us) {
@@ -82,11 +97,13 @@ impl OperationTable {
         OpId(self.last_id)
     }
 
-    /// Whether an operation on a map is parked, with an id up to this one.
+    /// Whether any operation on this map with an id up to `upto` is parked. Jobs use it to wait for the
+    /// writes that began before them.
     pub(crate) fn has_parked(&self, map: MapId, upto: OpId) -> bool {
         self.parked.iter().any(|(id, parked)| *id <= upto && parked.op.request.map == map)
     }
 
+    /// The time of the earliest timer.
     pub(crate) fn next_deadline_us(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline_us, _)| deadline_us)
     }
@@ -96,16 +113,18 @@ impl OperationTable {
         Some(&mut self.parked.get_mut(&id)?.op)
     }
 
-    /// Prefetches a parked operation, and returns its request.
+    /// Prefetches a parked operation into the CPU's cache, and returns its request.
     pub(crate) fn prefetch(&self, id: OpId) -> Option<&Request> {
         let parked = self.parked.get(&id)?;
         prefetch_value(parked);
         prefetch_value(&*parked.op.request);
-        parked.stage.write().inspect(|write| prefetch_value(*write));
+        if let Some(write) = parked.stage.write() {
+            prefetch_value(write);
+        }
         Some(&parked.op.request)
     }
 
-    /// The row of a parked operation; none while it waits for its key or its processor.
+    /// The row of a parked operation. It has none while it waits for its key or its processor.
     pub(crate) fn write(&self, id: OpId) -> Option<&Write> {
         self.parked.get(&id)?.stage.write()
     }
@@ -119,14 +138,11 @@ impl OperationTable {
 
     /// The keys of the parked writes of a map that have events for other entities, in no particular order.
     pub(crate) fn event_keys(&self, map: MapId) -> impl Iterator<Item = &Key> {
-        let events = self
-            .parked
-            .values()
-            .filter(|parked| parked.stage.write().is_some_and(|write| !write.outgoing.events.is_empty()));
-        events
-            .map(|parked| &parked.op.request)
-            .filter(move |request| request.map == map)
-            .map(|request| &request.key)
+        self.parked.values().filter_map(move |parked| {
+            let request = &parked.op.request;
+            let has_events = !parked.stage.write()?.outgoing.events.is_empty();
+            (has_events && request.map == map).then_some(&request.key)
+        })
     }
 
     /// The parked operations of clients, in order of arrival.
@@ -143,18 +159,28 @@ impl WritePath<'_> {
     pub(super) fn park(&mut self, mut op: Operation, mut stage: Stage, until_us: Option<u64>) {
         let id = self.table.id_for(&op);
         self.hold_key(&op, id, &stage);
-        if op.id.replace(id).is_none() {
+
+        let is_first_wait = op.id.is_none();
+        op.id = Some(id);
+        if is_first_wait {
             self.table.last_id = id.0;
             if op.policy.is_batched {
                 self.table.ingestion.enqueue(&op, id);
             }
         }
-        if let Some(event) = stage.write_mut().and_then(|write| write.event.as_mut()) {
+
+        // Later events of the same entity must not overtake this one (rule 30).
+        if let Some(write) = stage.write_mut()
+            && let Some(event) = &mut write.event
+        {
             self.log.head.entities.enqueue(op.request.map, event, id);
         }
-        if let Some(request) = op.request.id {
-            self.log.state.sessions.start(request, id);
+
+        // A retry that arrives meanwhile must find this operation, instead of starting a second one.
+        if let Some(request_id) = op.request.id {
+            self.log.state.sessions.start(request_id, id);
         }
+
         if let Some(until_us) = until_us {
             self.table.deadlines.insert((until_us, id), ());
         }
@@ -162,7 +188,8 @@ impl WritePath<'_> {
         self.table.parked.insert(id, Parked { op, stage, until_us });
     }
 
-    /// Enters the queue of the key at an operation's first wait.
+    /// Enters the queue of the key at an operation's first wait. An operation that no longer needs its key
+    /// releases it instead.
     fn hold_key(&mut self, op: &Operation, id: OpId, stage: &Stage) {
         let needs_key = match stage {
             Stage::Lock => true,
@@ -170,6 +197,7 @@ impl WritePath<'_> {
             // A dry run has read all that it needs, and callers may well use one key for all of theirs.
             _ => op.policy.stores && !Mutant::ScoresWithoutSlot.is_on(),
         };
+
         if !needs_key {
             self.table.unlock(op);
         } else if op.id.is_none() {
@@ -181,6 +209,7 @@ impl WritePath<'_> {
     /// places in the queues. The only caller is [`wake`](Self::wake).
     pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
         let Parked { op, stage, until_us } = self.table.parked.remove(&id)?;
+
         if let Some(until_us) = until_us {
             self.table.deadlines.remove((until_us, id));
         }
@@ -189,6 +218,7 @@ impl WritePath<'_> {
         if let Some(write) = stage.write() {
             self.log.score_requests.cancel(&write.scores);
         }
+
         Some((op, stage))
     }
 }

@@ -1,5 +1,9 @@
-//! The differences between live writes, history and dry runs, and between their producers. Stages read the
-//! [`Policy`], and never the mode of a request.
+//! The differences between the kinds of writes, collected in one place.
+//!
+//! All writes pass the same stages, whether they come from a client, a source connector or an update job, and
+//! whether they are live, history (old rows that are loaded for training) or dry runs. The request and its
+//! [`Issuer`] are translated once into the flags of a [`Policy`]. Stages read these flags, and never the mode
+//! of a request.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::UpdateMode;
@@ -12,7 +16,8 @@ use crate::partition::{
     view::{View, sources::SourceRules},
 };
 
-/// The producer of an operation. Only a client's has a reply of its own.
+/// The producer of an operation. Only a client's operation has a reply of its own; the others are answered by
+/// batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Issuer {
     Client,
@@ -25,13 +30,14 @@ pub(crate) enum Issuer {
 /// The treatment of one operation, resolved at its admission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Policy {
-    /// The row and its events are stored, so the operation needs memory, and its key while it waits.
+    /// The row and its events are stored, so the operation needs memory, and holds its key while it waits.
+    /// False for dry runs and reads of features.
     pub(super) stores: bool,
     /// Incidents and decisions count in the metrics.
     pub(super) is_counted: bool,
     /// Drift monitoring and the comparison of revisions sample the row.
     pub(super) is_sampled: bool,
-    /// A new row gets its context from a replay.
+    /// A new row does not read its context now, but gets it later from a replay of the history.
     pub(super) defers_context: bool,
     /// The rules of the bindings decide the row. Otherwise it keeps its decisions, whatever changes (rule
     /// 78).
@@ -42,21 +48,26 @@ pub(super) struct Policy {
     pub(super) corrects: bool,
     /// Asynchronous bindings score the row too, and any missing score refuses it.
     pub(super) needs_all_scores: bool,
-    /// The deadlines of bindings apply. For sources and jobs they would store a backlog unscored.
+    /// The deadlines of bindings apply. Sources and jobs wait for their scores instead, or a backlog would be
+    /// stored unscored.
     pub(super) has_score_deadline: bool,
     /// The operation is a source's record, and is appended in the order of its batch (rule 71).
     pub(super) is_batched: bool,
-    /// The time of a label's change that states none.
+    /// The way to date a change of a label if the write states no time for it.
     pub(super) dating: Dating,
 }
 
 impl Policy {
+    /// The policy of a new operation. That of a source's record is completed later, by
+    /// [`adapt_to_record`](Self::adapt_to_record).
     #[inline]
     pub(super) fn of(op: &Op, issuer: Issuer, view: &View) -> Self {
         let job_mode = match issuer {
             Issuer::Client | Issuer::Source(..) => None,
             Issuer::Job(job) => Some(view.update_plan(job).map_or(UpdateMode::Plain, |plan| plan.mode)),
         };
+
+        // An update job leaves the decisions of its rows alone, unless it was started to renew them.
         let gets_decisions =
             matches!(job_mode, None | Some(UpdateMode::DecideAgain)) || Mutant::JobDecidesAgain.is_on();
 
@@ -73,6 +84,7 @@ impl Policy {
             is_batched: matches!(issuer, Issuer::Source(..)),
             dating: Dating::Default,
         };
+
         match op {
             Op::Put { mode: PutMode::Rescore, .. } => Policy { keeps_scores: false, ..live },
             Op::Put { mode: PutMode::History, .. } => Policy {

@@ -1,5 +1,12 @@
-//! The stage `Prepare`: labels and rolling features. An event is admitted last, when nothing can refuse it
-//! any more (protocol rule 29).
+//! The stage `Prepare`: gives a row the values that this partition can provide at once, and finds the context
+//! that it must read from others.
+//!
+//! 1. A write over a stored row is compared with that row, and inherits the values that it must keep.
+//! 2. Its labels are dated, and its context reads and its events for other entities are found (`enrichment`).
+//! 3. A new row gets its rolling features, and is admitted as an event (`events`).
+//!
+//! The admission comes last, after everything that can refuse the write. Later events count an admitted one,
+//! so it has to be committed (protocol rule 29).
 
 use embergrid_base::{mutant::Mutant, row::ignored_warning};
 use embergrid_definitions::enrich::Incident;
@@ -18,6 +25,7 @@ use super::{
 use crate::partition::{delivery::turns::skip_turns, messages::effect::Effect};
 
 impl WritePath<'_> {
+    /// Prepares a row, which then goes on to `Context` if it has any reads, and otherwise to `Compute`.
     #[inline]
     pub(super) fn prepare(
         &mut self,
@@ -26,12 +34,21 @@ impl WritePath<'_> {
         effects: &mut Vec<Effect>,
     ) -> Next {
         let prepared = self.add_labels_and_features(op, &mut write, effects);
+
+        // If the client has chained its puts, the next one may follow now. After a transient refusal it may
+        // not, because the client sends this one again (rule 58).
         if !prepared.as_ref().is_err_and(Error::is_transient) {
             self.table.predecessors.resolved(&mut op.precedence);
         }
-        let is_needed =
-            |turn: &_| matches!(&prepared, Ok(Some(reads)) if reads.open.iter().any(|read| read.takes(turn)));
+
+        // Later rows of the batch wait for this row's rank at each window state that they share with it. It
+        // gives up those ranks for which it sends no read (rule 93).
+        let is_needed = |turn: &_| match &prepared {
+            Ok(Some(reads)) => reads.open.iter().any(|read| read.takes(turn)),
+            Ok(None) | Err(_) => false,
+        };
         skip_turns(&mut op.request.turns, is_needed, self.log.env, effects);
+
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),
             Ok(None) => Stage::Compute(write),
@@ -39,7 +56,7 @@ impl WritePath<'_> {
         })
     }
 
-    /// Returns the context reads that the row needs.
+    /// Takes the three steps of the stage. Returns the context reads that the row needs, if any.
     fn add_labels_and_features(
         &mut self,
         op: &Operation,
@@ -47,16 +64,14 @@ impl WritePath<'_> {
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Box<Reads>>> {
         let map = write.map.clone();
-        let mut refresh = None;
-        if write.old.is_some() {
-            refresh = Some(self.compare_with_stored(op, write)?);
-        }
+        let refresh = if write.old.is_some() { Some(self.compare_with_stored(op, write)?) } else { None };
 
         let mut reads = match Enrichment::of(&self.log, &map) {
             Some(enrichment) => enrichment.prepare(op, write, refresh.as_ref(), effects)?,
             None => None,
         };
 
+        // These steps concern only a write over a stored row, and need its labels to be settled.
         if let Some(refresh) = refresh {
             self.check_owned_labels(op, write)?;
             report_ignored(op, write, effects)?;
@@ -75,23 +90,25 @@ impl WritePath<'_> {
         Ok(reads)
     }
 
-    /// Gives a write the values that it keeps of the stored row. Returns the treatment of its derived
-    /// columns.
+    /// Gives a write the values that it keeps of the stored row. Returns the treatment of its derived columns
+    /// (features and context): which are kept, and which are computed again.
     fn compare_with_stored(&self, op: &Operation, write: &mut Write) -> Result<Refresh> {
-        let is_event = op.meets_stored_event(write);
-        let mut is_correction = false;
-        if is_event {
-            is_correction = keep_fixed_columns(op, write, &self.log)?;
+        let meets_event = op.meets_stored_event(write);
+        let is_correction = if meets_event {
+            keep_fixed_columns(op, write, &self.log)?
         } else {
             keep_missing_on_repeat(op, write)?;
-        }
+            false
+        };
 
         let map = &*write.map;
         if map.enricher.is_none() && !map.map.is_event_map() {
             return Ok(Refresh::KEEP_ALL);
         }
+
+        // A stored event keeps all its derived columns, unless the write corrects it.
         let refresh = match &write.old {
-            Some(old) if is_correction || !is_event => {
+            Some(old) if is_correction || !meets_event => {
                 Refresh::of(op, map, old, &write.value, self.log.env.me)?
             }
             _ => Refresh::KEEP_ALL,
@@ -105,15 +122,16 @@ impl WritePath<'_> {
     }
 }
 
-/// Counts a write whose values are ignored for the sake of stored labels. A job has no reply to name them, so
-/// it refuses the row.
+/// Counts a write in which some values are ignored, because the row's stored labels outdate or contradict
+/// them. A client's reply names those columns. A job has no such reply, so its row is refused instead.
 fn report_ignored(op: &Operation, write: &Write, effects: &mut Vec<Effect>) -> Result<()> {
     let Some(column) = write.ignored.first() else { return Ok(()) };
     if matches!(op.issuer, Issuer::Job(_)) {
         return Err(Error::invalid(ignored_warning(column)));
     }
-    effects.extend(
-        op.policy.is_counted.then(|| Effect::Incident(write.map.map.clone(), Incident::IgnoredReport)),
-    );
+
+    if op.policy.is_counted {
+        effects.push(Effect::Incident(write.map.map.clone(), Incident::IgnoredReport));
+    }
     Ok(())
 }

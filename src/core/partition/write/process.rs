@@ -1,4 +1,9 @@
 //! The stage `Process`: an operation holds its key's lock while its entry processor runs (protocol rule 82).
+//!
+//! An *entry processor* is a user's WebAssembly module that reads and changes one row. The core does not run
+//! it: it emits [`Effect::Invoke`] with all that the module may read, and parks the operation. The output
+//! comes back through [`WritePath::handle_output`], and the operation is then resolved again, as a put, an
+//! update or a removal.
 
 use std::sync::Arc;
 
@@ -40,9 +45,18 @@ impl WritePath<'_> {
     ) -> Next {
         let log = &mut self.log;
         let request = &*op.request;
-        let entity = call.map.rolling.as_ref().and_then(|_| entity_of(&request.key).ok());
+
+        // The processor may read the rolling features of the row's entity.
+        let mut window_state = None;
+        if call.map.rolling.is_some()
+            && let Ok(entity) = entity_of(&request.key)
+        {
+            window_state = committed(&log.state.store, request.map, entity.packed());
+        }
+
+        let ticket = log.score_requests.issue(Requester::Invocation(self.table.id_for(op)));
         effects.push(Effect::Invoke(Box::new(ProcessorTask {
-            ticket: log.score_requests.issue(Requester::Invocation(self.table.id_for(op))),
+            ticket,
             processor: call.processor.clone(),
             invocation: call.invocation.clone(),
             map: call.map.clone(),
@@ -50,13 +64,13 @@ impl WritePath<'_> {
             row: call.row.clone(),
             now: log.partition_time(),
             deadline_us: request.deadline_us,
-            window_state: entity.and_then(|entity| committed(&log.state.store, request.map, entity.packed())),
+            window_state,
             ready_series: log.head.ready_series(request.map),
         })));
         Next::Wait { stage: Stage::Process(call), until_us: request.deadline_us }
     }
 
-    /// Takes the result of a processor.
+    /// Resumes the operation `id` with the result of its processor.
     pub(crate) fn handle_output(
         &mut self,
         id: OpId,

@@ -1,7 +1,21 @@
 //! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92, 93 and
 //! 111).
-
-use std::mem;
+//!
+//! A write sends one read for each *section* of its context, to the partition that holds the looked-up row or
+//! the other entity's window state. [`Reads`] tracks those that have no answer yet, while the write waits in
+//! the stage `Context`. Messages may be lost, so the reads are repeated until a deadline, after which their
+//! sections count as *missed*.
+//!
+//! The read of a new row also *announces* the row's event, so that the target counts it before it is
+//! committed and delivered.
+//!
+//! Two kinds of waits extend the deadline:
+//!
+//! - Rows of one batch that share a window state have *ranks*, and the target holds a read until the lower
+//!   ranks have passed. A rank can get lost, so after a while the write marks its reads as *overdue*, and
+//!   they are answered out of order.
+//! - The target answers a lookup of long values with their size alone. The write must then reserve that much
+//!   memory, and read again.
 
 use embergrid_base::row::MAX_ROW_BYTES;
 use embergrid_definitions::{
@@ -32,7 +46,8 @@ const ATTEMPTS: u64 = 4;
 /// The bounds of the pause between two attempts, in microseconds.
 const MIN_PAUSE_US: u64 = 1_000;
 const MAX_PAUSE_US: u64 = 250_000;
-/// A write waits for its turns for as long as the map's deadline, within these bounds in microseconds.
+/// A write waits for the lower ranks of its batch for as long as the map's deadline, within these bounds in
+/// microseconds.
 const MIN_TURN_WAIT_US: u64 = 1_000_000;
 const MAX_TURN_WAIT_US: u64 = 3_000_000;
 /// The bytes of texts that a lookup may copy without a reservation.
@@ -45,7 +60,9 @@ pub(super) type OpenReads = SmallVec<[OpenRead; 3]>;
 /// A read without an answer.
 #[derive(Debug)]
 pub(super) struct OpenRead {
+    /// The number of the section.
     pub(super) section: u8,
+    /// The key of the looked-up row, or of the window state.
     key: Key,
     purpose: Purpose,
     /// Whether its target has not responded to the last attempt.
@@ -56,10 +73,14 @@ pub(super) struct OpenRead {
     needed_bytes: Option<usize>,
 }
 
+/// The jobs that one message does at its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
+    /// It asks for the section's values.
     Read,
+    /// It announces the row's event, and wants no values.
     Announce,
+    /// It announces the event to the window state whose values it asks for.
     Both,
 }
 
@@ -75,7 +96,7 @@ impl OpenRead {
         }
     }
 
-    /// Whether a turn is for the window state that it reads.
+    /// Whether a rank of the row belongs to the window state that this read goes to.
     pub(super) fn takes(&self, turn: &Turn) -> bool {
         turn.window == WindowKey::of(self.section, &self.key)
     }
@@ -85,12 +106,17 @@ impl OpenRead {
     }
 }
 
-/// Has the reads of a new row carry its events. An event for an entity that the row does not read gets a
-/// message of its own.
+/// Makes the reads of a new row announce its events.
+///
+/// A row usually reads the same entity that it counts for. With `read_by` it reads another one, and the
+/// announcement needs a message of its own.
 pub(super) fn announce(reads: &mut OpenReads, enricher: &Enricher, events: &[SectionEvent]) {
-    for event in
-        events.iter().filter(|event| enricher.section(event.section).is_some_and(Section::counts_rows))
-    {
+    for event in events {
+        // Only new rows are announced, and not changes of labels.
+        if !enricher.section(event.section).is_some_and(Section::counts_rows) {
+            continue;
+        }
+
         match reads.iter_mut().find(|read| read.section == event.section && read.key == event.entity) {
             Some(read) => read.purpose = Purpose::Both,
             None => reads.push(OpenRead {
@@ -104,62 +130,71 @@ pub(super) fn announce(reads: &mut OpenReads, enricher: &Enricher, events: &[Sec
 /// The reads of one write.
 #[derive(Debug)]
 pub(super) struct Reads {
+    /// The reads that have no answer yet.
     pub(super) open: OpenReads,
     /// The sections that have answered without values.
     pub(super) missed: SmallVec<[u8; 4]>,
+    /// The configuration in which the reads began. It is part of their ids, and fences off the answers to an
+    /// earlier primary.
     began: (Generation, Epoch),
+    /// The catalog version in which they began. It fences off the answers to an attempt before a cut-over.
     catalog: CatalogVersion,
     /// The event time of the row.
     pub(super) at: Timestamp,
+    /// Features that were added after this schema await their backfill, and are not read.
     ready: SchemaId,
-    /// When the open reads are missed.
+    /// The deadline, at which the open reads are missed.
     pub(super) until_us: u64,
-    /// When the write stops waiting for its turns; none once it has, and if it has no turns.
+    /// The time at which the write stops waiting for lower ranks. `None` once it has, and if it has no ranks.
     overdue_us: Option<u64>,
-    /// When the write stops waiting for memory; none until a read has needed some.
+    /// The time at which the write stops waiting for memory. `None` until a read has needed some.
     memory_until_us: Option<u64>,
-    /// Whether a turn was still open then.
+    /// Whether the write has become overdue while it still had an unused rank.
     pub(super) is_unordered: bool,
-    /// The columns that an overwrite takes; none for a new row, which takes all.
+    /// The columns that an overwrite takes from the answers. `None` for a new row, which takes all.
     pub(super) refresh: Option<Box<Refresh>>,
 }
 
 impl Reads {
-    /// The reads of a row whose event time is `at`; none if there are none.
+    /// Starts to track the `open` reads of a row. Returns `None` if there are none.
     pub(super) fn of(
         enricher: &Enricher,
         open: OpenReads,
-        at: Option<Timestamp>,
+        event_time: Option<Timestamp>,
         log: &LogWriter<'_>,
         op: &Operation,
     ) -> Option<Box<Self>> {
+        if open.is_empty() {
+            return None;
+        }
+
+        // The wait for lower ranks leaves half of a request's time for the reads themselves.
         let env = log.env;
-        let now_us = log.env.now.mono_us;
-        // Half of a request's time is left for the reads themselves.
-        let left_us = op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us);
-        let overdue_us =
-            now_us + enricher.deadline_us.clamp(MIN_TURN_WAIT_US, MAX_TURN_WAIT_US).min(left_us / 2);
-        (!open.is_empty()).then(|| {
-            Box::new(Reads {
-                open,
-                missed: SmallVec::new(),
-                refresh: None,
-                is_unordered: false,
-                memory_until_us: None,
-                began: (env.configuration.generation, env.configuration.epoch),
-                catalog: log.head.catalog,
-                at: at.unwrap_or(Timestamp(0)),
-                ready: enricher.progress.filled,
-                until_us: deadline_us(enricher, op, now_us),
-                overdue_us: (!op.request.turns.is_empty()).then_some(overdue_us),
-            })
-        })
+        let now_us = env.now.mono_us;
+        let max_wait_us = enricher.deadline_us.clamp(MIN_TURN_WAIT_US, MAX_TURN_WAIT_US);
+        let overdue_us = now_us + max_wait_us.min(time_left_us(op, now_us) / 2);
+
+        Some(Box::new(Reads {
+            open,
+            missed: SmallVec::new(),
+            refresh: None,
+            is_unordered: false,
+            memory_until_us: None,
+            began: (env.configuration.generation, env.configuration.epoch),
+            catalog: log.head.catalog,
+            at: event_time.unwrap_or(Timestamp(0)),
+            ready: enricher.progress.filled,
+            until_us: deadline_us(enricher, op, now_us),
+            overdue_us: if op.request.turns.is_empty() { None } else { Some(overdue_us) },
+        }))
     }
 
-    /// Sends the open reads of the operation `id`. Returns the time of the next attempt, or their deadline.
+    /// Sends or repeats the open reads of the operation `id`. Returns the time at which the write must wake
+    /// up: for the next attempt, to become overdue, or at the deadline.
     pub(super) fn send(
         &mut self,
-        (id, op): (OpId, &Operation),
+        id: OpId,
+        op: &Operation,
         write: &Write,
         enricher: &Enricher,
         log: &LogWriter<'_>,
@@ -167,27 +202,42 @@ impl Reads {
     ) -> u64 {
         let request = &*op.request;
         let now_us = log.env.now.mono_us;
-        if self.overdue_us.take_if(|overdue_us| *overdue_us <= now_us).is_some() && !request.turns.is_empty()
-        {
-            self.is_unordered = true;
-            effects.push(Effect::Incident(write.map.map.clone(), Incident::UnorderedWrite));
+
+        // The write gives up its order rather than miss a read.
+        if self.overdue_us.is_some_and(|overdue_us| overdue_us <= now_us) {
+            self.overdue_us = None;
+            if !request.turns.is_empty() {
+                self.is_unordered = true;
+                effects.push(Effect::Incident(write.map.map.clone(), Incident::UnorderedWrite));
+            }
         }
-        let announcement = |event: &SectionEvent| Announcement {
-            row: RowId::of(request.key.packed()),
-            tenure: log.head.tenure,
-            earliest: log.next_position(),
-            event: event.event.clone(),
-        };
-        effects.extend(self.open.iter_mut().filter(|open| open.needed_bytes.is_none()).map(|open| {
+
+        for open in self.open.iter_mut() {
+            // Until its memory is reserved, this read would only get the size of its values again.
+            if open.needed_bytes.is_some() {
+                continue;
+            }
+
+            // Features such as `unseen` compare the row's own values with the window state.
             let section = open.section;
             let only_announces = open.only_announces();
             let windows = enricher.section(section).and_then(Section::windows);
             let needs_row = !only_announces && windows.is_some_and(|windows| windows.plan.needs_row());
-            let event = write
-                .outgoing
-                .events
-                .iter()
-                .find(|event| open.purpose != Purpose::Read && event.section == section);
+            let row = if needs_row { Some(Record::of(request.key.packed(), &write.value)) } else { None };
+
+            let event = match open.purpose {
+                Purpose::Read => None,
+                Purpose::Announce | Purpose::Both => {
+                    write.outgoing.events.iter().find(|event| event.section == section)
+                }
+            };
+            let announcement = event.map(|event| Announcement {
+                row: RowId::of(request.key.packed()),
+                tenure: log.head.tenure,
+                earliest: log.next_position(),
+                event: event.event.clone(),
+            });
+
             let read = Box::new(Read {
                 id: ReadId {
                     began: self.began,
@@ -201,34 +251,42 @@ impl Reads {
                 key: open.key.clone(),
                 at: self.at,
                 ready: self.ready,
-                row: needs_row.then(|| Record::of(request.key.packed(), &write.value)),
+                row,
                 counts_pending: op.policy.stores,
-                announcement: event.map(announcement),
+                announcement,
                 turn: request.turns.iter().copied().find(|turn| open.takes(turn)),
                 is_overdue: self.overdue_us.is_none(),
                 max_bytes: open.max_bytes,
             });
-            let is_repeat = mem::replace(&mut open.is_unacknowledged, true);
-            Effect::Exchange {
+            effects.push(Effect::Exchange {
                 to: enricher.partition_of(&open.key),
                 message: Exchange::Read(read),
-                is_repeat,
-            }
-        }));
+                is_repeat: open.is_unacknowledged,
+            });
+            open.is_unacknowledged = true;
+        }
+
         let pause_us = (enricher.deadline_us / ATTEMPTS).clamp(MIN_PAUSE_US, MAX_PAUSE_US);
         self.until_us.min(now_us + pause_us).min(self.overdue_us.unwrap_or(u64::MAX))
     }
 
-    /// The index of the open read with this id.
+    /// The index of the open read with this id. `None` if it is answered already, or belongs to an earlier
+    /// attempt.
     pub(super) fn find(&self, id: ReadId) -> Option<usize> {
-        let is_meant =
-            |open: &OpenRead| (open.section, open.only_announces()) == (id.section, id.only_announces);
-        self.open.iter().position(is_meant).filter(|_| (self.began, self.catalog) == (id.began, id.catalog))
+        if id.began != self.began || id.catalog != self.catalog {
+            return None;
+        }
+        self.open
+            .iter()
+            .position(|open| open.section == id.section && open.only_announces() == id.only_announces)
     }
 
-    /// Restarts the deadline, because a target holds a read until its turn.
+    /// Records that the target has a read, and holds it for the lower ranks. That restarts the deadline,
+    /// unless the write is overdue already.
     pub(super) fn note_held(&mut self, id: ReadId, enricher: &Enricher, op: &Operation, now_us: u64) {
-        if let Some(index) = self.find(id).filter(|_| self.overdue_us.is_some()) {
+        if self.overdue_us.is_some()
+            && let Some(index) = self.find(id)
+        {
             self.open[index].is_unacknowledged = false;
             self.until_us = self.until_us.max(deadline_us(enricher, op, now_us));
         }
@@ -242,13 +300,13 @@ impl Reads {
         if bytes <= open.max_bytes || open.needed_bytes.is_some() {
             return false;
         }
+
         open.needed_bytes = Some(bytes.min(MAX_ROW_BYTES));
         open.is_unacknowledged = false;
 
-        // Half of a request's time is left for the rest of the write.
-        let left_us = op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us);
-        let memory_until_us =
-            *self.memory_until_us.get_or_insert(now_us + MAX_MEMORY_WAIT_US.min(left_us / 2));
+        // The wait for memory leaves half of a request's time for the rest of the write.
+        let wait_us = MAX_MEMORY_WAIT_US.min(time_left_us(op, now_us) / 2);
+        let memory_until_us = *self.memory_until_us.get_or_insert(now_us + wait_us);
         self.until_us = self.until_us.max(memory_until_us);
         true
     }
@@ -280,7 +338,12 @@ impl Reads {
     }
 }
 
-/// The deadline of reads that begin now.
+/// The time until the request's own deadline.
+fn time_left_us(op: &Operation, now_us: u64) -> u64 {
+    op.request.deadline_us.unwrap_or(u64::MAX).saturating_sub(now_us)
+}
+
+/// The deadline of reads that begin now: the map's, or the request's if that is earlier.
 fn deadline_us(enricher: &Enricher, op: &Operation, now_us: u64) -> u64 {
     now_us.saturating_add(enricher.deadline_us).min(op.request.deadline_us.unwrap_or(u64::MAX))
 }

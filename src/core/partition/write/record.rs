@@ -1,13 +1,26 @@
 //! Resolves the record of a source against the stored row (protocol rules 97 and 98).
 //!
-//! A state map mirrors the origin. In an event map a source only adds events, and changes their labels:
+//! A source connector reads *records* from an upstream system, such as a Kafka topic or the changes of a
+//! PostgreSQL table. For those, the stage `Resolve` calls [`WritePath::take_record`] instead of evaluating a
+//! client's condition.
+//!
+//! A state map mirrors the upstream table. In an event map, a source only adds events and changes their
+//! labels (values that become known later):
 //!
 //! | record | the map has the row | the map lacks it |
 //! |---|---|---|
-//! | a put | its labels are taken | an event |
-//! | an update at the origin, a refresh | the same | skipped |
-//! | an upsert | the same | an event if it is newer than every expired row, and in a snapshot than the last erasure |
+//! | a put | its labels are taken | it becomes an event |
+//! | an upstream update, or a refresh | its labels are taken | skipped |
+//! | an upsert | its labels are taken | it becomes an event, if it is new enough |
 //! | a delete | it changes labels, or nothing | skipped |
+//!
+//! Refreshes and upserts come from a snapshot of the table, as in a *resync*, which reads the whole table
+//! again. They must not bring back an event that has expired or was erased. So an upsert is new enough only
+//! if it is newer than every expired row and, in a snapshot, than the last erasure.
+//!
+//! A row carries a *source tag* ([`SourceMark`]). In a state map, that names the source and the split (the
+//! stream of records) through which the row was put, so that a resync can sweep away the rows that it has not
+//! seen again. In an event map, it holds the upstream position of the row's last change of a label.
 
 use std::{
     borrow::Cow,
@@ -59,6 +72,8 @@ impl WritePath<'_> {
     ) -> Result<Resolved> {
         let (record, rules) = self.table.ingestion.record(op, index);
         let Some(stored) = stored else { return self.take_without_row(op, record, rules, view) };
+
+        // The row has the labels of a later change, so this record counts as applied.
         if is_redelivered(record, rules, &stored, view) {
             return Ok(Break(Completion::answer(Ok(Outcome { applied: true, ..Outcome::default() }))));
         }
@@ -71,18 +86,17 @@ impl WritePath<'_> {
             return self.write_row(op, view, Some(stored), &value, lifetime);
         }
         if let Some(row) = record.op.row() {
-            return self.overwrite_row(op, (record, rules), row, view, stored);
+            return self.overwrite_row(op, record, rules, row, view, stored);
         }
 
+        // The remaining records bring no values.
         let map = op.request.map;
+        let removes_rows = rules.on_delete == OnDelete::Remove || Mutant::SourceRemovesEvents.is_on();
         let change = match (&record.op, rules.mark(record.split)) {
-            (RecordOp::Remove, _)
-                if rules.on_delete != OnDelete::Remove && !Mutant::SourceRemovesEvents.is_on() =>
-            {
-                None
-            }
+            (RecordOp::Remove, _) if !removes_rows => None,
             (RecordOp::Remove, Some(mark)) if self.is_taken_over(&stored, mark) => None,
             (RecordOp::Remove, _) => Some(Change::Remove { map, old: stored }),
+            // The row may have been put again since the sweep found it.
             (RecordOp::Sweep, Some(mark)) if is_stale(&stored, mark) => {
                 Some(Change::Remove { map, old: stored })
             }
@@ -92,7 +106,7 @@ impl WritePath<'_> {
         Ok(complete(op, change))
     }
 
-    /// Inserts the row of a record, or skips the record.
+    /// Resolves a record whose key has no row: inserts its row, or skips the record.
     #[inline]
     fn take_without_row(
         &self,
@@ -103,6 +117,7 @@ impl WritePath<'_> {
     ) -> Result<Resolved> {
         let Some(row) = record.op.row() else { return Ok(complete(op, None)) };
         check_schema(view, row)?;
+
         if let RecordOp::Replace(replacement) = &record.op {
             if !self.inserts(replacement, view) || may_be_erased(record, row, view) {
                 return Ok(complete(op, None));
@@ -117,10 +132,12 @@ impl WritePath<'_> {
     /// Whether a replacement creates its row if the map lacks it.
     fn inserts(&self, replacement: &Replacement, view: &MapView) -> bool {
         match replacement.kind {
+            // An updated event that is not there may have expired or been erased, and must not count again.
             ReplacementKind::Update => !view.map.is_event_map() || Mutant::UpdateInsertsEvent.is_on(),
             ReplacementKind::Refresh => false,
             ReplacementKind::Upsert => {
                 let Some(plan) = &view.rolling else { return true };
+                // The horizon is the latest event time among the expired rows.
                 let Some(horizon) = newest_expired(&self.log, view, view.map.id) else { return true };
                 plan.time_in(&replacement.row).is_some_and(|time| time > horizon)
             }
@@ -131,7 +148,8 @@ impl WritePath<'_> {
     fn overwrite_row(
         &self,
         op: &Operation,
-        (record, rules): (&SourceRecord, &SourceRules),
+        record: &SourceRecord,
+        rules: &SourceRules,
         row: &Bytes,
         view: &Arc<MapView>,
         stored: Record,
@@ -140,14 +158,16 @@ impl WritePath<'_> {
         let row = merged(record, rules, row, &stored, view)?;
         let mark = rules.mark(record.split);
 
-        // A resync reads every row again, and most of them are as they were. Those only have to survive the
-        // sweep. An event with the same values may still gain something: the time of a label, or the
-        // knowledge that a new column is null.
+        // A resync reads every row again, and most of them are as they were. Those only need the new source
+        // tag, to survive the sweep. An event with the same values may still gain something: the time of a
+        // label, or the knowledge that a new column is null.
         let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
         if is_refresh && !view.map.is_event_map() && is_unchanged(&row, &stored, view)? {
-            return Ok(complete(op, mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark))));
+            let change = mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark));
+            return Ok(complete(op, change));
         }
 
+        // Only a put into a state map restarts the row's time to live.
         let lifetime = if view.map.is_event_map() {
             updated_lifetime(record, rules, &stored, view)
         } else if is_refresh {
@@ -158,12 +178,16 @@ impl WritePath<'_> {
         self.write_row(op, view, Some(stored), &row, lifetime)
     }
 
-    /// Whether another source than that of `own` has put a row, and still exists. The row is then in that
-    /// source's table.
+    /// Whether a row was last put by another source than that of the tag `own`, and that source still exists.
+    /// The row is then in that source's table, so a delete in this source's table must not remove it.
     fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
+        let Some(mark) = row.source_mark() else { return false };
+        if mark.shares_source(own) {
+            return false;
+        }
+
         let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
-        row.source_mark()
-            .is_some_and(|mark| !mark.shares_source(own) && marks.any(|open| open.shares_source(mark)))
+        marks.any(|open| open.shares_source(mark))
     }
 }
 
@@ -174,7 +198,9 @@ fn may_be_erased(record: &SourceRecord, row: &Bytes, view: &MapView) -> bool {
     if record.snapshot.is_none() || !view.map.is_event_map() {
         return false;
     }
-    view.rolling.as_ref().and_then(|plan| plan.time_in(row)).is_none_or(|time| time <= erased_at)
+
+    let event_time = view.rolling.as_ref().and_then(|plan| plan.time_in(row));
+    event_time.is_none_or(|time| time <= erased_at)
 }
 
 /// Completes an operation with one change of its row, or with none.
@@ -185,13 +211,17 @@ fn complete(op: &Operation, change: Option<Change>) -> Resolved {
     })
 }
 
-/// The position of a record as a mark, if its source changes the labels of events.
+/// The position of a record in the upstream log, as a source tag. `None` unless its source changes the labels
+/// of events.
 fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
     let position = record.position?;
-    (view.map.is_event_map() && rules.sets_labels()).then(|| SourceMark::at_position(rules.id, position))
+    if !view.map.is_event_map() || !rules.sets_labels() {
+        return None;
+    }
+    Some(SourceMark::at_position(rules.id, position))
 }
 
-/// The position that a record leaves in its row.
+/// The upstream position that a record leaves in its row.
 ///
 /// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier
 /// positions, and still follows it.
@@ -203,7 +233,7 @@ fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView)
 }
 
 /// Whether a record is older than the labels of its row. After a restart, Debezium delivers its last changes
-/// again.
+/// again, under new offsets. Applying them would set a label back to an earlier value.
 pub(crate) fn is_redelivered(
     record: &SourceRecord,
     rules: &SourceRules,
@@ -229,11 +259,13 @@ fn is_unchanged(row: &[u8], stored: &Record, view: &MapView) -> Result<bool> {
     let Some(schema) = view.map.schema() else { return Ok(row == stored.value()) };
     let new = RowRef::trusted(schema, row)?;
     let old = RowRef::trusted(schema, stored.value())?;
-    Ok(!(0..schema.data_columns()).any(|at| old.differs(&new, at)))
+    Ok((0..schema.data_columns()).all(|column| !old.differs(&new, column)))
 }
 
-/// The `row` of a record, with the values that it keeps of the stored one, and with the reversals of the
-/// source's labels.
+/// The `row` of a record, merged with the stored row.
+///
+/// The result keeps the stored values of the columns about which the record says nothing. It also takes back
+/// those of the source's labels that were true, and no longer are upstream.
 fn merged<'a>(
     record: &SourceRecord,
     rules: &SourceRules,
@@ -244,29 +276,41 @@ fn merged<'a>(
     let Some(schema) = view.map.schema() else { return Ok(Cow::Borrowed(row)) };
     let new = RowRef::trusted(schema, row)?;
     let old = RowRef::trusted(schema, stored.value())?;
+
+    // The row has nulls in two kinds of columns that the record does not state: those that an upstream update
+    // has left out as unchanged, and those for which the record has no field.
     let unchanged: Vec<usize> = match &record.op {
         RecordOp::Replace(replacement) => columns(new, &replacement.unchanged).collect(),
         _ => Vec::new(),
     };
     let absent: Vec<usize> = absent_columns(record, new).collect();
-    let is_label = |at: usize| view.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
 
     let mut kept = Vec::new();
     let mut reversed = Vec::new();
-    for at in 0..schema.data_columns() {
-        let is_stated = !unchanged.contains(&at) && !absent.contains(&at);
-        let follows_origin = is_stated && rules.labels.contains(&at);
+    for column in 0..schema.data_columns() {
+        let is_stated = !unchanged.contains(&column) && !absent.contains(&column);
+        let is_label = view.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(column));
+        let follows_origin = is_stated && rules.labels.contains(&column);
 
-        let keeps_stored = if is_label(at) {
-            !follows_origin && is_undated(view, at)
+        // A null keeps the stored value if the record says nothing about the column, or another writer sets
+        // it.
+        let null_keeps_stored = if is_label {
+            !follows_origin && is_undated(view, column)
         } else {
-            unchanged.contains(&at) || rules.set_by_others.contains(&at) || (rules.keeps_absent && !is_stated)
+            unchanged.contains(&column)
+                || rules.set_by_others.contains(&column)
+                || (rules.keeps_absent && !is_stated)
         };
-        if keeps_stored && new.is_null(at) && (!old.is_null(at) || old.lacks(at)) {
-            kept.push(at);
+        if null_keeps_stored && new.is_null(column) && (!old.is_null(column) || old.lacks(column)) {
+            kept.push(column);
         }
-        if follows_origin && old.value(at) == Scalar::Bool(true) && new.value(at) != Scalar::Bool(true) {
-            reversed.extend(BoolLabel::of(schema, &schema.columns()[at].name));
+
+        if follows_origin
+            && old.value(column) == Scalar::Bool(true)
+            && new.value(column) != Scalar::Bool(true)
+            && let Some(label) = BoolLabel::of(schema, &schema.columns()[column].name)
+        {
+            reversed.push(label);
         }
     }
     if kept.is_empty() && reversed.is_empty() {
@@ -276,10 +320,13 @@ fn merged<'a>(
     let mut editor = Editor::new(schema, row)?;
     editor.copy(old, kept)?;
     for label in reversed {
-        // A put of false without a time is taken for a repeat of the row as it was first written. With the
-        // stored time, it is a row that was read and changed, and takes the label back now (rule 66).
+        // A put of false without a time is taken for a repeat of the row as it was first written, and would
+        // be ignored. With the stored time, it looks like a row that was read and changed, and takes the
+        // label back now (rule 66).
         editor.set(label.value, Scalar::Bool(false))?;
-        editor.copy(old, new.is_null(label.time).then_some(label.time))?;
+        if new.is_null(label.time) {
+            editor.copy(old, [label.time])?;
+        }
     }
     Ok(Cow::Owned(editor.finish()?.into()))
 }
@@ -293,22 +340,31 @@ fn is_undated(view: &MapView, column: usize) -> bool {
 
 /// The columns whose fields a record lacks, and those that the map has gained since it was decoded.
 fn absent_columns(record: &SourceRecord, row: RowRef<'_>) -> impl Iterator<Item = usize> {
-    columns(row, &record.absent).chain((0..row.schema().data_columns()).filter(move |at| row.lacks(*at)))
+    let added = (0..row.schema().data_columns()).filter(move |column| row.lacks(*column));
+    columns(row, &record.absent).chain(added)
 }
 
 /// Translates indices in the schema that has packed a row to those in the schema that reads it.
 fn columns(row: RowRef<'_>, indices: &[u16]) -> impl Iterator<Item = usize> {
-    indices
-        .iter()
-        .filter_map(move |index| Some(row.schema().columns_at(row.schema_id()).nth(usize::from(*index))?.0))
+    indices.iter().filter_map(move |index| {
+        let (column, _) = row.schema().columns_at(row.schema_id()).nth(usize::from(*index))?;
+        Some(column)
+    })
 }
 
-/// Refuses a replacement that leaves out unchanged columns.
+/// Refuses to insert a replacement that leaves out unchanged columns, since there is no stored row to take
+/// them from.
 fn check_complete(replacement: &Replacement, view: &MapView) -> Result<()> {
     let Some(schema) = view.map.schema() else { return Ok(()) };
     let row = RowRef::trusted(schema, &replacement.row)?;
-    let Some(at) = columns(row, &replacement.unchanged).next() else { return Ok(()) };
-    let name = &schema.columns()[at].name;
-    Err(Error::not_found(format!("the update leaves out the unchanged column `{name}`, and the map has no row to take it from"))
-        .hint("have the origin send whole rows (in PostgreSQL with `REPLICA IDENTITY FULL`), and update the row again"))
+    let Some(column) = columns(row, &replacement.unchanged).next() else { return Ok(()) };
+
+    let name = &schema.columns()[column].name;
+    let message = format!(
+        "the update leaves out the unchanged column `{name}`, and the map has no row to take it from"
+    );
+    Err(Error::not_found(message).hint(
+        "have the origin send whole rows (in PostgreSQL with `REPLICA IDENTITY FULL`), and update the row \
+         again",
+    ))
 }

@@ -1,18 +1,23 @@
 //! The derived columns of a row that is overwritten: which are kept, computed again, or missing (protocol
 //! rule 59).
 //!
-//! [`Refresh::of`] compares the two rows, and applies the first of these rules that fits each column:
+//! *Derived* columns are those that the grid fills: rolling features, and the context that is read in
+//! *sections* (lookups, and windows of other entities). A write over a stored row does not simply read them
+//! all again, because a score or a decision may rest on the stored values. The stage `Prepare` asks
+//! [`Refresh::of`], which compares the two rows, and applies the first of these rules that fits each column:
 //!
-//! | the write | columns | treatment |
-//! |---|---|---|
-//! | decides a row of a state map again | all | computed again |
-//! | changes the inputs of a row of a state map that has no decision | all | computed again |
-//! | changes the key of a section, or the value of an `unseen` feature, in a row that awaits its replay | those | null, so that the replay fills them |
-//! | does so as a client, a source or a dry run | those | computed again |
-//! | does so as a job, as history or as a correction, none of which reads context | those | missing |
-//! | changes any text | retired texts, which may be copies of the text that it erases | null |
-//! | changes any column but a label | retired columns, whose inputs are unknown | missing |
-//! | any | the rest | kept |
+//! 1. All columns are computed again if the write goes to a state map (whose rows every write replaces), and
+//!    either decides the row again, or changes the inputs of a row that has no decision.
+//! 2. A column is outdated if the write changes the key of its section or, for an `unseen` feature, the value
+//!    that it describes.
+//!    - In a row of history that awaits its replay, it becomes null, so that the replay fills it.
+//!    - A client, a source or a dry run computes it again.
+//!    - A job, history or a correction reads no context, so the column becomes missing.
+//! 3. A retired text column, which the grid no longer fills, becomes null if the write changes any text. It
+//!    may be a copy of the text that the write erases.
+//! 4. Any other retired column becomes missing if the write changes any column but a label, because its
+//!    inputs are unknown.
+//! 5. The rest are kept.
 //!
 //! A stored event keeps all of its columns, so only its dry runs and corrections get here. Computed columns
 //! always follow their inputs, and scores have [their own rules](crate::partition::scores::kept).
@@ -30,11 +35,12 @@ use crate::{
     store::Record,
 };
 
-/// What becomes of a derived column that is not kept.
+/// The treatment of a derived column that is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Treatment {
+    /// The value is read again, as for a new row.
     ComputeAgain,
-    /// The value stays, but rules no longer rely on it.
+    /// The value stays, but is flagged as missing, so that rules no longer rely on it.
     Missing,
     /// The value is removed, and is missing.
     Null,
@@ -45,7 +51,7 @@ pub(super) enum Treatment {
 pub(super) enum Refresh {
     /// All of them are computed again, as for a new row.
     StartOver,
-    /// These columns are treated so, and the others are kept.
+    /// These columns get the given treatments, and the others are kept.
     Columns(Vec<(usize, Treatment)>),
 }
 
@@ -60,6 +66,7 @@ impl Refresh {
         new: &[u8],
         replica: JoinId,
     ) -> Result<Self> {
+        // The rules and models that count are those of the revision that will serve the row.
         let serving = match map.canary_for(&op.request.key, new, replica) {
             Some(canary) => canary,
             None => map,
@@ -79,6 +86,7 @@ impl Refresh {
         let outdated = write.rekeyed().flat_map(Section::columns).chain(write.outdated_unseen());
         let mut columns: Vec<_> = outdated.map(|column| (column, treatment)).collect();
 
+        // The inputs of a retired column are unknown, so any change may outdate it.
         let schema = write.after.schema().columns();
         let is_text = |column: usize| matches!(schema[column].kind, Kind::Str | Kind::Bytes);
         for &column in &serving.retired {
@@ -87,7 +95,7 @@ impl Refresh {
             }
             if is_text(column) && write.changed_columns().any(is_text) {
                 columns.push((column, Treatment::Null));
-            } else if write.changed_columns().next().is_some() {
+            } else if changes_any_column(&write) {
                 columns.push((column, Treatment::Missing));
             }
         }
@@ -103,18 +111,17 @@ impl Refresh {
         }
     }
 
-    /// Gives a write the derived columns of the row that it replaces, also in place of those that history
-    /// brings. The columns that are computed again are null and missing until then.
+    /// Gives a write the derived columns of the row that it replaces, even where a row of history brings
+    /// values of its own. The columns that are computed again are null and missing until then.
     pub(super) fn inherit(&self, write: &mut Write) -> Result<()> {
-        let (Refresh::Columns(columns), Some(schema), Some(old)) = (self, write.map.map.schema(), &write.old)
-        else {
-            return Ok(());
-        };
+        let Refresh::Columns(columns) = self else { return Ok(()) };
+        let Some(schema) = write.map.map.schema() else { return Ok(()) };
+        let Some(old) = &write.old else { return Ok(()) };
 
         let old = RowRef::trusted(schema, old.value())?;
+        let derived = (0..schema.columns().len()).filter(|column| schema.columns()[*column].is_derived);
         let mut editor = Editor::new(schema, &write.value)?;
-        editor
-            .copy(old, (0..schema.columns().len()).filter(|column| schema.columns()[*column].is_derived))?;
+        editor.copy(old, derived)?;
 
         for &(column, treatment) in columns {
             match treatment {
@@ -128,10 +135,17 @@ impl Refresh {
     }
 }
 
-/// Whether a write to a state map reads all of its lookups again. A decision keeps the lookups that it was
-/// made with.
+/// Whether a write changes any column that clients write, other than a label.
+fn changes_any_column(write: &Overwrite<'_>) -> bool {
+    write.changed_columns().next().is_some()
+}
+
+/// Whether a write to a state map reads all of its lookups again.
 fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
     let Overwrite { map, old, before, after, is_put, .. } = *write;
+
+    // A rescore, a dry run and a new decision get current lookups. A decision that stays keeps the lookups
+    // that it was made with.
     if !op.policy.keeps_scores || map.deciders.iter().any(|decider| write.decides_again(decider)) {
         return true;
     }
@@ -139,6 +153,7 @@ fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
         return false;
     }
 
+    // The row has no decision. It starts over if a lookup has another key, but not if it only gets a label.
     let Some(enricher) = &map.enricher else { return false };
     if write.rekeyed().next().is_some() {
         return true;
@@ -147,39 +162,47 @@ fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
         return false;
     }
 
-    let changes_row = write.changed_columns().next().is_some();
+    let changes_row = changes_any_column(write);
     if op.policy.defers_context {
-        // History may bring the values of lookups.
+        // History may bring the values of lookups, which may differ from the stored ones.
         let mut generated = after.schema().data_columns()..after.schema().columns().len();
         return changes_row || generated.any(|column| !after.is_null(column) && write.differs(column));
     }
+
+    // A row of history that awaits its replay has read no lookups yet.
     if map.is_pending(old) {
         return true;
     }
+
+    // Without a model, any change counts. With one, only a change of its inputs does.
     if map.bindings.is_empty() {
         return changes_row;
     }
 
-    // A put gets the scores that the stored row lacks, and those need current lookups.
+    // A put also gets the scores of bindings that are newer than the stored row, and those need current
+    // lookups.
     let is_older_than_binding =
         is_put && !old.unscored() && map.bindings.iter().any(|binding| !is_settled(binding, old));
     is_older_than_binding || map.model_inputs.iter().any(|column| write.differs(*column))
 }
 
-/// A put that repeats a decided row of a state map says nothing about the columns that are newer than it, so
-/// they stay missing.
+/// Keeps columns missing when a put merely repeats a decided row of a state map.
+///
+/// A column that was added to the map after the row was stored is *missing* in that row. The repeated put has
+/// a null there, but says nothing new about the column, so it must not turn it into a known null.
 pub(super) fn keep_missing_on_repeat(op: &Operation, write: &mut Write) -> Result<()> {
     let Some(old) = &write.old else { return Ok(()) };
     if !op.policy.keeps_scores || write.map.deciders.is_empty() {
         return Ok(());
     }
 
-    let repeat = op.overwrite(&write.map, old, &write.value)?;
-    if repeat.is_put
-        && repeat.changed_columns().next().is_none()
-        && write.map.deciders.iter().all(|decider| repeat.was_decided(decider))
-    {
-        write.value = keep_missing(repeat.before, write.value.to_vec(), |at| repeat.before.lacks(at))?.into();
+    let overwrite = op.overwrite(&write.map, old, &write.value)?;
+    let repeats_decided_row = overwrite.is_put
+        && !changes_any_column(&overwrite)
+        && write.map.deciders.iter().all(|decider| overwrite.was_decided(decider));
+    if repeats_decided_row {
+        let stored = overwrite.before;
+        write.value = keep_missing(stored, write.value.to_vec(), |column| stored.lacks(column))?.into();
     }
     Ok(())
 }

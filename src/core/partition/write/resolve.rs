@@ -1,5 +1,9 @@
-//! The stage `Resolve`: turns a request into an answer, a change or a row to complete, given the latest
-//! version of its row.
+//! The stage `Resolve`: determines the effect of a request on the latest version of its row.
+//!
+//! The latest version includes uncommitted entries, so a write builds on the one before it without waiting
+//! for its commit (protocol rule 7). Many operations are complete here, and are appended at once: refusals,
+//! conditions that are not met, removals, and puts into a map that adds nothing to its rows. The others go
+//! on, to `Process` for an entry processor, or to `Prepare` with a row that gets features, context or scores.
 
 use std::{
     ops::ControlFlow::{self, Break, Continue},
@@ -28,12 +32,15 @@ use crate::{
 };
 
 impl WritePath<'_> {
+    /// Resolves an operation whose key is free, and appends it if it needs no further stage.
     #[inline]
     pub(super) fn resolve(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) -> Next {
+        // A client may chain its puts. One that has overtaken the put before it is refused (rule 58).
         if let Err(error) = self.table.predecessors.check(&mut op.precedence) {
             self.detach_idempotency_key(op, effects);
             return Next::Go(Stage::refusal(error));
         }
+
         let current = self.current_row(op, effects);
         if let Issuer::Source(index) = op.issuer {
             let (record, rules) = self.table.ingestion.record(op, index);
@@ -45,14 +52,19 @@ impl WritePath<'_> {
             Ok(Break(completion)) => completion,
             Err(error) => Completion::refusal(error),
         };
+
+        // After a transient refusal the client sends the write again, so the next one of its chain must not
+        // pass yet.
         if !completion.is_transient() {
             self.table.predecessors.resolved(&mut op.precedence);
         }
         self.append(op, completion, effects)
     }
 
-    /// The latest version of an operation's row. An overdue row expires first, so that the operation does not
-    /// see it (rule 108).
+    /// The latest version of an operation's row.
+    ///
+    /// A row is *overdue* if it should have expired before this primary began to serve, as after a long
+    /// outage. Such a row is expired first, so that the operation does not see it (rule 108).
     #[inline]
     fn current_row(&mut self, op: &Operation, effects: &mut Vec<Effect>) -> Option<Record> {
         let map = op.request.map;
@@ -66,10 +78,13 @@ impl WritePath<'_> {
         if !is_due || is_in_use || !self.view.maps.contains_key(&map) {
             return Some(row);
         }
+
         self.append_expiry(map, row, effects);
         op.latest_row(&self.log)
     }
 
+    /// Checks that the operation may run, and carries out its action. Returns either its result (`Break`), or
+    /// the stage in which it goes on (`Continue`).
     fn take_action(&self, op: &Operation, current: Option<Record>) -> Result<ControlFlow<Completion, Stage>> {
         let log = &self.log;
         let request = &*op.request;
@@ -79,6 +94,7 @@ impl WritePath<'_> {
             let version = self.view.version;
             Error::not_found(format!("partition {partition} has no map {map} at catalog version {version}"))
         })?;
+
         if op.policy.stores {
             view.map.check_writable()?;
         }
@@ -86,13 +102,16 @@ impl WritePath<'_> {
         if self.is_skipped_by_job(op, current.as_ref())? {
             return Ok(Break(Completion::answer(Ok(Outcome::default()))));
         }
+
         if view.map.expiry.max_idle_ms.is_some() && op.policy.stores {
-            // Also a write that is not applied has read the row.
+            // A write that is not applied has still read the row, which resets its idle time.
             log.state.store.touch(map, op.hash);
         }
+
         if let Issuer::Source(index) = op.issuer {
             return self.take_record(op, index, view, current);
         }
+
         let completion = match choose_action(op, current.as_ref(), view) {
             RowAction::Write(value, lifetime) => {
                 check_schema(view, value)?;
@@ -118,8 +137,9 @@ impl WritePath<'_> {
                 return Ok(Continue(Stage::Process(Box::new(call))));
             }
             RowAction::Answer(answer) => Completion::answer(answer),
-            RowAction::Features(at, entity) => {
-                Completion::answer(Ok(read_features(log, view, request, entity, at)?))
+            RowAction::Features(time, entity) => {
+                let features = read_features(log, view, request, entity, time)?;
+                Completion::answer(Ok(features))
             }
             RowAction::Remove(old) => Completion::change(&request.op, Change::Remove { map, old }),
             RowAction::SetTtl(old, ttl) => {
@@ -130,7 +150,8 @@ impl WritePath<'_> {
         Ok(Break(completion))
     }
 
-    /// Writes a row, if memory allows: as it is, unless the map adds values to it.
+    /// Writes `value` over the row `old`, if memory allows. The operation is complete at once, unless the map
+    /// adds values to the row or it is a dry run.
     pub(super) fn write_row(
         &self,
         op: &Operation,
@@ -147,12 +168,14 @@ impl WritePath<'_> {
         }
 
         if adds_values(view) || !op.policy.stores {
-            return Ok(Continue(Stage::Prepare(Write::new(value.clone(), lifetime, view.clone(), old))));
+            let write = Write::new(value.clone(), lifetime, view.clone(), old);
+            return Ok(Continue(Stage::Prepare(write)));
         }
+
         let mut parts = Parts::of(op.request.key.packed(), value);
         lifetime.stamp(&mut parts, &self.log);
-        let new = Record::new(&parts);
-        Ok(Break(Completion::change(&op.request.op, Change::Put { map: op.request.map, old, new })))
+        let put = Change::Put { map: op.request.map, old, new: Record::new(&parts) };
+        Ok(Break(Completion::change(&op.request.op, put)))
     }
 }
 
@@ -165,11 +188,13 @@ fn adds_values(view: &MapView) -> bool {
         || view.enricher.is_some()
 }
 
-/// Refuses a row whose schema is not known at this catalog version.
+/// Refuses a row whose schema is not known at this catalog version. The node that has checked the row may be
+/// ahead of this partition, so the error asks for a retry.
 pub(super) fn check_schema(view: &MapView, value: &[u8]) -> Result<()> {
     let Some(schema) = view.map.schema() else { return Ok(()) };
-    RowRef::trusted(schema, value).map(drop).map_err(|error| {
-        Error::unavailable(error.message)
-            .hint("the partition may not have the map's latest schema yet: retry")
-    })
+    match RowRef::trusted(schema, value) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Error::unavailable(error.message)
+            .hint("the partition may not have the map's latest schema yet: retry")),
+    }
 }

@@ -1,16 +1,18 @@
 //! A write over a stored event (protocol rule 28).
 //!
-//! The first write of a key fixes its row, because windows have counted that row and a client has acted on
-//! its decision. So a later write is compared with the stored row, column by column:
+//! In an event map, such as one of payments, the first write of a key fixes its row: windows have counted
+//! that row, and a client has acted on its decision. Later writes are retries, reports of *labels* (values
+//! that become known afterwards), or audited *corrections*. The stage `Prepare` compares such a write with
+//! the stored row, column by column. A value that differs is treated like this:
 //!
-//! | column | a different value is |
-//! |---|---|
-//! | a label | taken |
-//! | a label such as `loss`, once a window with `on` has aggregated it | treated like that of a fixed column |
-//! | a column that was added to the map after the row was stored | taken, once |
-//! | the event time, in a client's put | ignored, because a retry may read its clock again; without `[rolling]`, only if no decision reads it |
-//! | null, in a row of history | ignored, because an older file may lack the column |
-//! | any other | taken by a correction, counted for a source, and otherwise a `conflict` |
+//! - A label is taken. The exception is a label such as `loss`, once a window with `on` has aggregated it:
+//!   that is treated like a fixed column.
+//! - A column that was added to the map after the row was stored is taken, once.
+//! - The event time in a client's put is ignored, because a retry may read its clock again. Without
+//!   `[rolling]`, this holds only if no decision reads it.
+//! - A null in a row of history is ignored, because an older file may lack the column.
+//! - Any other column is *fixed*. A correction may change it. A source's value is ignored, and counted in the
+//!   status of the source. Any other write is a `conflict`.
 //!
 //! Features, lookups, scores and decisions stay in every case.
 
@@ -36,14 +38,15 @@ use crate::partition::{
 struct Differences {
     /// The fixed columns that have other values.
     fixed: Vec<usize>,
-    /// The labels that have other values after a window has aggregated them, each with the `on` label of that
-    /// window.
+    /// The labels that have other values after a window has aggregated them. Each pair has the column of that
+    /// label, and the column of the window's `on` label.
     counted_labels: Vec<(usize, usize)>,
     /// The columns about which the write says nothing, so that they keep their stored values.
     unstated: Vec<usize>,
 }
 
 impl Differences {
+    /// Sorts the columns that clients write by how `written` differs from `stored` in them.
     fn of(op: &Operation, map: &MapView, stored: RowRef<'_>, written: RowRef<'_>) -> Self {
         let is_put = matches!(op.request.op, Op::Put { .. });
         let is_client_put = is_put && op.issuer == Issuer::Client;
@@ -64,6 +67,7 @@ impl Differences {
                     differences.counted_labels.push((column, on.value));
                 }
             } else if written.lacks(column) {
+                // The writer's schema predates the column.
                 differences.unstated.push(column);
             } else if stored.lacks(column) {
                 // A client that predates the column sends a null there, which must not use up the one chance
@@ -72,6 +76,7 @@ impl Differences {
                     differences.unstated.push(column);
                 }
             } else if stored.differs(&written, column) {
+                // A correction may leave columns out. Any other put may be a retry with a new time.
                 let is_event_time = map.time_column == Some(column);
                 let is_unstated =
                     if op.policy.corrects { is_omitted } else { is_client_put && is_event_time };
@@ -95,10 +100,13 @@ impl Differences {
 /// `invalid` if a correction dates the event in the future.
 pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWriter<'_>) -> Result<bool> {
     let map = &*write.map;
-    let (Some(schema), Some(old)) = (map.map.schema(), &write.old) else { return Ok(false) };
+    let Some(schema) = map.map.schema() else { return Ok(false) };
+    let Some(old) = &write.old else { return Ok(false) };
     if !op.policy.keeps_scores {
-        return Err(Error::conflict("the event is stored already, and is not scored a second time")
-            .hint("`embergrid job score` renews the scores that no decision rests on; a dry run shows what the event would get now"));
+        return Err(Error::conflict("the event is stored already, and is not scored a second time").hint(
+            "`embergrid job score` renews the scores that no decision rests on; a dry run shows what the \
+             event would get now",
+        ));
     }
 
     let stored = RowRef::trusted(schema, old.value())?;
@@ -108,14 +116,15 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     let name = |column: usize| &schema.columns()[column].name;
     let mut corrected = Vec::new();
 
+    // Each differing column is either corrected, or keeps its stored value, or refuses the write.
     if op.policy.corrects || Mutant::RewritesEvents.is_on() {
         // With `future = "now"`, the stored time has replaced one in the future. Loading that row again
         // corrects nothing.
         if let Some(plan) = &map.rolling
             && fixed.contains(&plan.time)
         {
-            let stated = plan.stated_time(written);
-            if plan.event_time(stated, known_time(log)?)? != stated {
+            let stated_time = plan.stated_time(written);
+            if plan.event_time(stated_time, known_time(log)?)? != stated_time {
                 fixed.retain(|column| *column != plan.time);
                 kept.push(plan.time);
             }
@@ -123,27 +132,31 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
         corrected.extend(fixed);
         corrected.extend(counted_labels.iter().map(|(column, _)| *column));
     } else if matches!(op.issuer, Issuer::Source(_)) {
-        // The origin has changed its row whatever the grid answers, and its labels must still arrive.
+        // A source is not refused: the upstream database has changed its row whatever the grid answers, and
+        // the labels in that change must still arrive.
         fixed.extend(counted_labels.iter().map(|(column, _)| *column));
         write.differing_column = fixed.first().copied();
         kept.extend(fixed);
     } else if !fixed.is_empty() {
         return Err(fixed_column_error(schema, &fixed));
     } else {
-        // Without `[rolling]`, the only timestamp is taken for the event time. It may be a due date that an
-        // amendment has moved.
+        // Without `[rolling]`, the map's only timestamp is taken for the event time, whose change is ignored.
+        // But it may really be a due date that the writer has moved, so the write is refused if a decision
+        // rests on it.
         if map.rolling.is_none()
-            && let Some(time) = map.time_column.filter(|time| stored.differs(&written, *time))
+            && let Some(time_column) = map.time_column
+            && stored.differs(&written, time_column)
         {
             let overwrite = op.overwrite(map, old, &write.value)?;
             let changes = |column| overwrite.changes(column);
             if map.deciders.iter().any(|decider| overwrite.decision_reads(decider, changes)) {
-                return Err(fixed_column_error(schema, &[time]));
+                return Err(fixed_column_error(schema, &[time_column]));
             }
         }
 
         for (column, on) in counted_labels {
-            // A put needs no grant `read`, and an error would tell its writer that the label `on` is true.
+            // A put is not refused for such a label. It needs no grant `read`, and an error would tell its
+            // writer that the label `on` is true.
             if !matches!(op.request.op, Op::Put { .. }) {
                 return Err(counted_label_error(name(column), name(on)));
             }
@@ -160,6 +173,8 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     let (Lifetime::New(_, mark) | Lifetime::Kept(_, mark)) = write.lifetime;
     write.lifetime = Lifetime::Kept(old.expires_at(), mark.or(old.source_mark()));
 
+    // Windows keep the values that they have counted, so the reply names the corrected columns that they
+    // read.
     let read_by_windows = corrected.iter().filter(|column| map.window_inputs.contains(column));
     let uncounted: Vec<String> = read_by_windows.map(|column| name(*column).clone()).collect();
     if !uncounted.is_empty() {
@@ -168,7 +183,7 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     Ok(!corrected.is_empty())
 }
 
-/// Stores the present time in the column [`CORRECTED`].
+/// Records in the column [`CORRECTED`] that the row is corrected now.
 pub(super) fn mark_corrected(write: &mut Write, log: &LogWriter<'_>) -> Result<()> {
     let Some(schema) = write.map.map.schema() else { return Ok(()) };
 
@@ -184,18 +199,23 @@ fn known_time(log: &LogWriter<'_>) -> Result<Timestamp> {
     Ok(log.partition_time())
 }
 
-/// Names the first few of the columns that differ.
+/// The error of a write that changes fixed columns. It names the first five.
 fn fixed_column_error(schema: &Schema, columns: &[usize]) -> Error {
-    let names = Vec::from_iter(columns.iter().take(5).map(|column| schema.columns()[*column].name.as_str()));
+    let names: Vec<_> =
+        columns.iter().take(5).map(|column| schema.columns()[*column].name.as_str()).collect();
     Error::conflict(format!("{EVENT_IS_STORED} in the column `{}`", names.join("`, and in `"))).hint(
-        "an event is written once: keep what you learn later in a column with `label = true`, or write the amendment as an \
-         event with a key of its own, such as `order-17/2`; if the stored value is wrong, use `embergrid map correct`",
+        "an event is written once: keep what you learn later in a column with `label = true`, or write the \
+         amendment as an event with a key of its own, such as `order-17/2`; if the stored value is wrong, \
+         use `embergrid map correct`",
     )
 }
 
+/// The error of an update that changes a label which the windows over the label `on` have aggregated.
 fn counted_label_error(column: &str, on: &str) -> Error {
-    Error::conflict(format!("the label `{column}` is fixed, because windows have counted it when `{on}` turned true"))
-        .hint(format!(
-            "write `{column}` before `{on}` or together with it; if the stored value is wrong, use `embergrid map correct`"
-        ))
+    let message =
+        format!("the label `{column}` is fixed, because windows have counted it when `{on}` turned true");
+    Error::conflict(message).hint(format!(
+        "write `{column}` before `{on}` or together with it; if the stored value is wrong, use \
+         `embergrid map correct`"
+    ))
 }

@@ -1,4 +1,11 @@
 //! The end of a wait: [`WritePath::wake`] chooses the stage in which a parked operation goes on.
+//!
+//! Its `match` is the transition table of the write path. For each stage that can wait, it says what an
+//! answer, a timer, a failure or a change of the catalog does to the operation.
+//!
+//! Operations also unblock each other, as when one releases its key. They do not wake the next one directly,
+//! but put it on a run queue, which [`WritePath::wake_ready`] drains when the running operation has ended or
+//! is parked.
 
 use std::sync::Arc;
 
@@ -29,9 +36,10 @@ pub(crate) enum Wake {
     Values,
     /// The last score request of a stage of models was answered.
     Scores,
-    /// The candidate has failed on the row, which falls back to this stable view (rule 80).
+    /// The candidate model of a rollout has failed on the row, which falls back to this stable view of its
+    /// map (rule 80).
     CandidateFailed(Arc<MapView>),
-    /// The previous write of the entity or the batch was appended.
+    /// The write's predecessor, the previous write of its entity or its batch, was appended.
     Turn,
     /// The stage's timer has expired.
     Deadline,
@@ -46,13 +54,16 @@ impl WritePath<'_> {
     pub(crate) fn wake(&mut self, id: OpId, wake: Wake, effects: &mut Vec<Effect>) {
         let Some((mut op, stage)) = self.unpark(id) else { return };
         let now_us = self.log.env.now.mono_us;
+
         let mut next = match (stage, wake) {
             (Stage::Lock, Wake::Key) => Stage::Resolve,
             (Stage::Process(_), Wake::Output(output)) => {
-                (op.output, op.score_from_us) = (Some(output), now_us);
+                op.output = Some(output);
+                op.score_from_us = now_us;
                 Stage::Resolve
             }
             (Stage::Lock | Stage::Process(_), Wake::Deadline) => Stage::refusal(deadline_error(&op)),
+            // The stage itself finds out whether to repeat its reads or to go on.
             (Stage::Context(write, reads), Wake::Values | Wake::Deadline) => Stage::Context(write, reads),
             (Stage::Score(write), Wake::Scores) => Stage::Score(write),
             (Stage::Score(mut write), Wake::Deadline) => {
@@ -60,10 +71,12 @@ impl WritePath<'_> {
                 Stage::Score(write)
             }
             (Stage::Score(mut write), Wake::CandidateFailed(stable)) => {
-                // The stable revision must not be late through the candidate's fault.
+                // The deadlines start again: the stable revision must not be late through the candidate's
+                // fault.
                 op.score_from_us = now_us;
                 write.assignment = Some(Assignment { stable: stable.clone(), by: ServedBy::CandidateFailed });
-                (write.map, write.scores) = (stable, ScoreSet::default());
+                write.map = stable;
+                write.scores = ScoreSet::default();
                 Stage::Score(write)
             }
             (Stage::Order(write), Wake::Turn) => Stage::Order(write),
@@ -80,7 +93,7 @@ impl WritePath<'_> {
                 );
                 Stage::refusal(*error)
             }
-            // The stages are listed, so that the compiler asks what wakes a new one.
+            // The stages are listed, so that a new stage does not compile until its wakes are decided.
             (
                 stage @ (Stage::Lock
                 | Stage::Resolve
@@ -98,40 +111,48 @@ impl WritePath<'_> {
                 std::mem::discriminant(&stage)
             ),
         };
+
         if let Some(write) = next.write_mut() {
             write.refresh_old(&op, &self.log);
         }
         self.advance(op, next, effects);
     }
 
-    /// The stage of a write after a cut-over. An admitted event keeps its features and its place in its
-    /// entity's queue, and goes on with `resume` (rule 29). Any other write starts over.
+    /// The stage in which a write goes on after a cut-over has changed its map. An admitted event keeps its
+    /// features and its place in its entity's queue, and goes on with `resume` (rule 29). Any other write
+    /// starts over.
     fn restart(
         &self,
         op: &Operation,
         mut write: Box<Write>,
         resume: impl FnOnce(Box<Write>) -> Stage,
     ) -> Stage {
-        match self.view.maps.get(&op.request.map).filter(|_| write.event.is_some()) {
-            Some(map) => {
-                (write.map, write.scores) = (map.clone(), ScoreSet::default());
-                resume(write)
-            }
-            // Resolved again, a record might be refused behind one that has become an event.
-            None if op.policy.is_batched => {
-                Stage::refusal(Error::unavailable("the map or its bindings have changed"))
-            }
-            None => Stage::Resolve,
+        if write.event.is_some()
+            && let Some(map) = self.view.maps.get(&op.request.map)
+        {
+            write.map = map.clone();
+            write.scores = ScoreSet::default();
+            return resume(write);
         }
+
+        // A source's record fails instead, and its batch is sent again. If it were resolved again, it might
+        // be refused after a later record of the batch has been admitted as an event, which must be
+        // committed.
+        if op.policy.is_batched {
+            return Stage::refusal(Error::unavailable("the map or its bindings have changed"));
+        }
+        Stage::Resolve
     }
 
     /// Drains the run queue.
     pub(crate) fn wake_ready(&mut self, effects: &mut Vec<Effect>) {
         while let Some((id, wake)) = self.table.ready.pop_front() {
-            // A write that is still in an earlier stage finds its turn when it gets there.
-            if !matches!(wake, Wake::Turn) || self.table.awaits_turn(id) {
-                self.wake(id, wake, effects);
+            // A write whose predecessor was appended may itself still wait for its context or its scores. It
+            // checks for predecessors when it reaches `Order`.
+            if matches!(wake, Wake::Turn) && !self.table.awaits_turn(id) {
+                continue;
             }
+            self.wake(id, wake, effects);
         }
     }
 
@@ -141,7 +162,8 @@ impl WritePath<'_> {
             && until_us <= self.log.env.now.mono_us
         {
             self.wake(id, Wake::Deadline, effects);
-            // The next in line gets its key first, even if its own deadline has passed too.
+            // The next operation on the key gets its lock before the next timer fires, even if its own
+            // deadline has passed too.
             self.wake_ready(effects);
         }
     }
@@ -151,7 +173,9 @@ impl WritePath<'_> {
         let mut outdated: Vec<_> =
             self.table.writes().filter(|(_, map, _)| is_changed(*map)).map(|(id, ..)| id).collect();
         outdated.sort_unstable();
-        // The run queue waits, so that no event follows its predecessor with the scores of the old model.
+
+        // The run queue is drained only after all are restarted. Otherwise an event could follow its
+        // predecessor into the log with the scores of the old model.
         for id in outdated {
             self.wake(id, Wake::Cutover, effects);
         }

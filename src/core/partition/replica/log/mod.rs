@@ -1,6 +1,14 @@
-//! The retained log: the latest committed entries, for subscriptions that resume and learners that catch up.
+//! The retained log: the latest committed entries of a partition, in memory.
 //!
-//! Entries are copied into segments as bytes. Trimming drops a whole segment, and touches no short row.
+//! An entry is kept after it has been applied, so that subscriptions can resume and learners (new replicas)
+//! can catch up. The log has every entry after its *floor*, up to the last committed one. It is limited in
+//! entries and in bytes, but *holds* more while a learner needs them.
+//!
+//! Every write passes through here, so appending and trimming have to be cheap. Entries are packed as bytes
+//! into *segments*, and unpacked only when they are read. The newest segment is *open*; when it is full, it
+//! is *sealed*. Trimming drops the oldest segment as a whole and reuses its buffer, without touching any
+//! short row. Long rows are not copied: a segment shares them with the store through reference-counted
+//! handles.
 
 mod segment;
 #[cfg(test)]
@@ -25,7 +33,7 @@ use crate::{
     store::{Record, Writer},
 };
 
-/// A full log has at least about so many segments, so that it loses little with one of them.
+/// A full log has at least about this many segments, so that dropping one loses only a small part of it.
 const MIN_SEGMENTS: usize = 16;
 
 /// The latest committed entries of a partition, bounded by their number and size.
@@ -33,16 +41,19 @@ const MIN_SEGMENTS: usize = 16;
 pub struct Log {
     /// The segment that takes the next entry.
     open: Segment,
-    /// The full segments before it, and their size.
+    /// The full segments before it, oldest first.
     sealed: VecDeque<Segment>,
+    /// The total size of the sealed segments.
     sealed_bytes: usize,
     /// The position before the first retained entry.
     floor: Position,
     /// No entry up to the floor has a later partition time than this.
     floor_time: Timestamp,
+    /// The catalog version in effect after the last entry.
     catalog: CatalogVersion,
     max_entries: usize,
     max_bytes: usize,
+    /// The limit that replaces the two above while a learner needs the oldest segment.
     max_held_bytes: usize,
     /// A learner needs the entries after this one.
     held_after: Option<Seq>,
@@ -60,7 +71,7 @@ pub struct LogRange {
     pub after: Position,
     /// The last of them.
     pub upto: Seq,
-    /// Reading stops after about so many bytes.
+    /// Reading stops after about this many bytes.
     pub max_bytes: usize,
     /// If the disk lacks the first of them, the read begins with the oldest that it has.
     pub may_skip: bool,
@@ -83,20 +94,27 @@ impl Log {
         }
     }
 
-    /// A piece of an older log: entries that were read from disk. None if they do not follow `after`.
+    /// Wraps older entries that were read from disk in a log of their own, so that subscribers can read them
+    /// like retained ones. Returns `None` if there are none, or they do not follow `after` without a gap.
     pub fn page(after: Position, entries: &[Arc<Entry>]) -> Option<Self> {
-        let last = entries.last().filter(|_| is_unbroken(after.seq, entries))?;
+        let last = entries.last()?;
+        if !is_unbroken(after.seq, entries) {
+            return None;
+        }
+
         let mut page = Log::new(last.position, last.time, last.view, &Limits::default());
         page.push_front(after, entries);
         Some(page)
     }
 
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
-        (self.max_entries, self.max_bytes, self.max_held_bytes) =
-            (limits.log_entries, limits.log_bytes, limits.held_bytes);
+        self.max_entries = limits.log_entries;
+        self.max_bytes = limits.log_bytes;
+        self.max_held_bytes = limits.held_bytes;
     }
 
-    /// The entries between a committed position and the retained ones, if there are any.
+    /// The range that has to be read from disk to close the gap between `after` and the retained entries.
+    /// Returns `None` if there is no gap, or `after` is of another generation.
     pub fn missing_after(&self, after: Position, max_bytes: usize) -> Option<LogRange> {
         let is_older = after.generation == self.floor.generation && after.seq < self.floor.seq;
         is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes, may_skip: false })
@@ -117,12 +135,13 @@ impl Log {
         self.catalog
     }
 
-    /// About how many bytes the retained entries take.
+    /// The approximate size of the retained entries, in bytes.
     pub fn bytes(&self) -> usize {
         self.sealed_bytes + self.open.size()
     }
 
-    /// The seqs after `position`, for [`Log::get`].
+    /// The seqs of the entries after `position`, for [`Log::get`]. Fails unless `position` is the floor or
+    /// that of a retained entry.
     pub fn after(&self, position: Position) -> Result<impl Iterator<Item = Seq> + use<>, Gone> {
         let seq = if self.position_at(position.seq) == Some(position) {
             position.seq
@@ -160,15 +179,16 @@ impl Log {
 
     /// Unpacks the entry at `seq`, if it is retained.
     pub fn get(&self, seq: Seq) -> Option<Arc<Entry>> {
-        Some(Arc::new(
-            self.packed(seq)?.unpack().expect("a retained entry was packed or checked by this replica"),
-        ))
+        let entry =
+            self.packed(seq)?.unpack().expect("a retained entry was packed or checked by this replica");
+        Some(Arc::new(entry))
     }
 
-    /// Visits the rows of a map that were put, or got a score that was owed, from the partition time `since`
-    /// on, newest first. It looks at no more than `max_changes` changes, of any map. Returns the time from
-    /// which it has seen all: `since`, or a later one if that limit or the end of the retained entries came
-    /// first.
+    /// Visits the rows of a map that were put, or got a pending score, from the partition time `since` on,
+    /// newest first. It looks at no more than `max_changes` changes, of any map.
+    ///
+    /// Returns the time from which on it has seen all writes: `since`, or a later time if it has reached that
+    /// limit or the oldest retained entry first.
     pub fn writes_since(
         &self,
         map: MapId,
@@ -180,23 +200,41 @@ impl Log {
             if entry.time < since {
                 return since;
             }
+
             for change in entry.changes.iter().rev().take(max_changes) {
                 match change {
-                    Change::Put { map: of, new, .. } if *of == map => visit(entry.time, new),
-                    Change::Scored { map: of, old, new } if *of == map && old.unscored() => {
+                    Change::Put { map: changed_map, new, .. } if *changed_map == map => {
+                        visit(entry.time, new)
+                    }
+                    Change::Scored { map: changed_map, old, new }
+                        if *changed_map == map && old.unscored() =>
+                    {
                         visit(entry.time, new)
                     }
                     _ => {}
                 }
             }
-            let Some(left) = max_changes.checked_sub(entry.changes.len().max(1)) else { return entry.time };
-            max_changes = left;
+
+            // An entry without changes counts as one, so that the limit also bounds the entries that are
+            // unpacked.
+            let cost = entry.changes.len().max(1);
+            if cost > max_changes {
+                return entry.time;
+            }
+            max_changes -= cost;
         }
-        self.get(Seq(self.floor.seq.0 + 1))
-            .filter(|_| self.floor.seq > Seq(0))
-            .map_or(since, |oldest| oldest.time)
+
+        // All retained entries were visited. Earlier writes are missing only if entries have been dropped.
+        if self.floor.seq == Seq(0) {
+            return since;
+        }
+        match self.get(Seq(self.floor.seq.0 + 1)) {
+            Some(oldest) => oldest.time,
+            None => since,
+        }
     }
 
+    /// Prefetches the memory that the next entry will be written to.
     pub(crate) fn prefetch_end(&self) {
         self.open.prefetch_end();
     }
@@ -207,7 +245,7 @@ impl Log {
         self.open.push(entry);
     }
 
-    /// Appends a put that is packed already. [`Log::push_replaced`] completes it.
+    /// Appends a put that is packed already. If it replaces a row, [`Log::push_replaced`] has to follow.
     pub(crate) fn push_put(&mut self, put: &PutRef<'_>) {
         self.catalog = put.view;
         self.open.begin(put.position, put.bytes);
@@ -226,44 +264,65 @@ impl Log {
         }
     }
 
-    /// Charges the log for the long rows of maps that the store no longer has. A row that was replaced counts
-    /// twice.
+    /// Counts the long rows of dropped maps against the log's limit, and trims the log to that.
+    ///
+    /// The store no longer counts these rows, but the log keeps them in memory. A row that was replaced then
+    /// counts twice: for the entry that wrote it, and for the one that replaced it.
     #[cold]
     pub(crate) fn charge_orphans(&mut self, store: &Writer) {
-        self.segments_mut().for_each(|segment| segment.charge_orphans(|map| store.has(map)));
+        for segment in self.segments_mut() {
+            segment.charge_orphans(|map| store.has(map));
+        }
         self.sealed_bytes = self.sealed.iter().map(Segment::size).sum();
         self.drop_oldest();
     }
 
-    /// Drops exactly the entries from before a catalog version, even if a learner needs them (rule 96).
+    /// Drops exactly the entries from before a catalog version, even if a learner needs them. They may hold
+    /// erased data (rule 96).
     pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) {
+        // The last entry to be purged becomes the floor.
         let heads = (self.floor.seq.0 + 1..).map_while(|seq| self.packed(Seq(seq))?.head());
         let Some((floor, _)) = heads.take_while(|(_, view)| *view < before).last() else { return };
         self.floor_time = self.get(floor.seq).expect("the entry was just read").time;
         self.floor = floor;
         self.sealed.retain(|segment| segment.last.seq > floor.seq);
-        let mut rest = Segment::default().recycle(floor);
-        self.upto(self.sealed.front().unwrap_or(&self.open).last.seq).for_each(|entry| rest.push(&entry));
-        *self.sealed.front_mut().unwrap_or(&mut self.open) = rest;
+
+        // The oldest remaining segment may still begin with purged entries, so it is rebuilt without them.
+        let oldest_end = self.sealed.front().unwrap_or(&self.open).last.seq;
+        let mut rebuilt = Segment::default().recycle(floor);
+        for entry in self.upto(oldest_end) {
+            rebuilt.push(&entry);
+        }
+        let oldest = self.sealed.front_mut().unwrap_or(&mut self.open);
+        *oldest = rebuilt;
+
+        // This also brings `sealed_bytes` up to date.
         self.charge_orphans(store);
     }
 
-    /// Makes equal long rows share their memory, with each other and with the store (rule 51).
+    /// Makes equal long rows share their memory, with each other and with the store.
+    ///
+    /// A learner needs this once its copy is complete. It has received such rows several times: with the
+    /// store, and in each entry that wrote or replaced them (rule 51).
     pub(crate) fn share_rows(&mut self, store: &Writer) {
+        // The first occurrence of each row that the store does not have, by its hash.
         let mut replaced = BTreeMap::new();
         for Handle { row, map, .. } in self.segments_mut().flat_map(|segment| &mut segment.handles) {
             let stored = store.find(*map, store.hash(row.key()), row.key()).filter(|stored| stored == row);
-            let shared = stored
-                .as_ref()
-                .unwrap_or_else(|| replaced.entry(row.digest(0)).or_insert_with(|| row.clone()));
-            if shared == row {
+            let shared: &Record = match &stored {
+                Some(stored) => stored,
+                None => replaced.entry(row.digest(0)).or_insert_with(|| row.clone()),
+            };
+
+            // Equal hashes do not prove equal rows.
+            if *shared == *row {
                 row.clone_from(shared);
             }
         }
     }
 
-    /// Retains the entries after a seq beyond the normal limits, up to a higher limit. None: no learner needs
-    /// any.
+    /// Retains the entries after `after` for a learner, beyond the normal limits and up to a higher one.
+    /// `None` ends the hold.
     pub(crate) fn hold(&mut self, after: Option<Seq>) {
         if self.held_after != after {
             self.held_after = after;
@@ -274,23 +333,32 @@ impl Log {
     /// Adds older entries in front, as far as the limits allow; `floor` is the position before them. Entries
     /// that do not end at the present floor are ignored.
     pub(crate) fn prepend(&mut self, floor: Position, entries: &[Arc<Entry>], store: &Writer) {
-        if entries.last().is_some_and(|last| last.position == self.floor) && is_unbroken(floor.seq, entries) {
+        let ends_at_floor = entries.last().is_some_and(|last| last.position == self.floor);
+        if ends_at_floor && is_unbroken(floor.seq, entries) {
             self.push_front(floor, entries);
             self.charge_orphans(store);
         }
     }
 
-    /// The position of a retained entry, or the floor.
+    /// The position at `seq`, if that is a retained entry or the floor.
     pub(crate) fn position_at(&self, seq: Seq) -> Option<Position> {
-        [self.last(), self.floor]
-            .into_iter()
-            .find(|end| end.seq == seq)
-            .or_else(|| self.packed(seq)?.position())
+        if seq == self.last().seq {
+            Some(self.last())
+        } else if seq == self.floor.seq {
+            Some(self.floor)
+        } else {
+            self.packed(seq)?.position()
+        }
     }
 
-    /// The entries after `seq`, oldest first; none if they are not all retained.
+    /// The entries after `seq`, oldest first. Returns `None` if they are not all retained, or `seq` is beyond
+    /// the end.
     pub(crate) fn after_seq(&self, seq: Seq) -> Option<impl Iterator<Item = Arc<Entry>>> {
-        (self.floor.seq..=self.last().seq).contains(&seq).then(|| self.between(seq, self.last().seq))
+        let last = self.last().seq;
+        if !(self.floor.seq..=last).contains(&seq) {
+            return None;
+        }
+        Some(self.between(seq, last))
     }
 
     /// The retained entries up to `seq`, oldest first.
@@ -302,15 +370,21 @@ impl Log {
         (after.0..upto.0).filter_map(|before| self.get(Seq(before + 1)))
     }
 
+    /// The bytes of the entry at `seq`, if it is retained.
     fn packed(&self, seq: Seq) -> Option<EntryRef<'_>> {
-        let sealed = || self.sealed.get(self.sealed.partition_point(|segment| segment.last.seq < seq));
-        self.open.get(seq).or_else(|| sealed()?.get(seq))
+        if let Some(entry) = self.open.get(seq) {
+            return Some(entry);
+        }
+        let index = self.sealed.partition_point(|segment| segment.last.seq < seq);
+        self.sealed.get(index)?.get(seq)
     }
 
     fn segments_mut(&mut self) -> impl Iterator<Item = &mut Segment> {
         self.sealed.iter_mut().chain([&mut self.open])
     }
 
+    /// Packs older entries into sealed segments, and puts those in front. The entries must end at the present
+    /// floor; `floor` is the position before them.
     fn push_front(&mut self, floor: Position, entries: &[Arc<Entry>]) {
         let mut segments = Vec::new();
         let mut open = Segment::default();
@@ -322,7 +396,10 @@ impl Log {
                 segments.push(mem::take(&mut open));
             }
         }
-        segments.into_iter().rev().for_each(|segment| self.sealed.push_front(segment));
+
+        for segment in segments.into_iter().rev() {
+            self.sealed.push_front(segment);
+        }
         self.floor = floor;
 
         // The time of the entry at the new floor is unknown, but it is not after that of the next one.
@@ -331,7 +408,7 @@ impl Log {
         }
     }
 
-    /// The size of a full segment: a power of two, as that of its buffer is.
+    /// The size of a full segment. It is a power of two, like the capacity of its buffer.
     fn segment_bytes(&self) -> usize {
         1 << (self.max_bytes / MIN_SEGMENTS).clamp(1, SEGMENT_BYTES).ilog2()
     }
@@ -341,16 +418,20 @@ impl Log {
             || segment.len() >= self.max_entries / MIN_SEGMENTS
     }
 
+    /// Seals the open segment, trims the log, and opens the next segment in the buffer of a dropped one.
     #[cold]
     fn seal(&mut self) {
         let last = self.last();
         self.open.seal();
         self.sealed_bytes += self.open.size();
         self.sealed.push_back(mem::take(&mut self.open));
-        self.open = self.drop_oldest().unwrap_or_default().recycle(last);
+
+        let spare = self.drop_oldest().unwrap_or_default();
+        self.open = spare.recycle(last);
     }
 
-    /// Drops the oldest segments beyond the limits, and returns one of them.
+    /// Drops the oldest segments beyond the limits. Returns the last one dropped, so that its buffer can be
+    /// reused.
     fn drop_oldest(&mut self) -> Option<Segment> {
         let mut dropped = None;
         while self.has_excess()
@@ -369,23 +450,31 @@ impl Log {
         dropped
     }
 
-    /// Whether the oldest segment is to go: the others have enough entries, or the open one could not be
-    /// filled within the limit.
+    /// Whether the oldest sealed segment has to be dropped.
     fn has_excess(&self) -> bool {
-        let Some((oldest, newest)) = self.sealed.front().zip(self.sealed.back()) else { return false };
+        let Some(oldest) = self.sealed.front() else { return false };
+        let Some(newest) = self.sealed.back() else { return false };
+
         let is_needed = self.held_after.is_some_and(|after| oldest.last.seq > after);
-        let is_held = is_needed && self.sealed_bytes <= self.max_held_bytes;
-        let has_enough = newest.last.seq.0 - oldest.last.seq.0 >= self.max_entries as u64;
-        !is_held && (has_enough || self.sealed_bytes + self.segment_bytes() > self.max_bytes)
+        if is_needed && self.sealed_bytes <= self.max_held_bytes {
+            return false;
+        }
+
+        // The segment goes if the other sealed ones have enough entries, or if the open one could not be
+        // filled within the limit of bytes.
+        let later_entries = newest.last.seq.0 - oldest.last.seq.0;
+        later_entries >= self.max_entries as u64 || self.sealed_bytes + self.segment_bytes() > self.max_bytes
     }
 }
 
 /// Whether the entries have consecutive seqs, beginning after `seq`.
 pub(crate) fn is_unbroken(seq: Seq, entries: &[Arc<Entry>]) -> bool {
-    let mut before = seq.0;
-    entries.iter().all(|entry| {
-        let follows = before.checked_add(1) == Some(entry.position.seq.0);
-        before = entry.position.seq.0;
-        follows
-    })
+    let mut previous = seq.0;
+    for entry in entries {
+        if previous.checked_add(1) != Some(entry.position.seq.0) {
+            return false;
+        }
+        previous = entry.position.seq.0;
+    }
+    true
 }

@@ -1,4 +1,11 @@
-//! Copies of sessions for a learner.
+//! Copies the sessions, with the answers that they keep for retries, to a learner or into a snapshot.
+//!
+//! A learner is a new replica. It may become the primary, and must then recognize the retries of requests
+//! that were executed before it joined.
+//!
+//! The primary sends the sessions in parts of bounded size, and a [`Cursor`] remembers where the next part
+//! begins. Meanwhile, the learner also applies new entries, so a part may be older or newer than what it has.
+//! [`Sessions::merge`] therefore never lowers a watermark, and never overwrites an answer.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Seq, SessionId, Timestamp};
@@ -20,16 +27,24 @@ pub struct SessionCopy {
     pub last: Seq,
     /// The time of that entry, if this is the session of an idempotency key.
     pub used_at: Timestamp,
-    /// By request number.
+    /// The kept answers, in the order of their request numbers.
     answers: Vec<KeptAnswer>,
 }
 
-/// The position of a copy: the sessions that are left, the next one last, and the next request number of that
-/// one.
+/// The progress of a copy of all sessions.
 #[derive(Clone, Debug)]
 pub(crate) struct Cursor {
+    /// The sessions that are still to be copied, the next one last.
     left: Vec<SessionId>,
+    /// The request number from which on the answers of the next session are still to be copied.
     number: u64,
+}
+
+impl Cursor {
+    fn finish_session(&mut self) {
+        self.left.pop();
+        self.number = 0;
+    }
 }
 
 impl Sessions {
@@ -38,76 +53,88 @@ impl Sessions {
         self.ended.iter().copied().collect()
     }
 
-    /// Begins a copy of all open sessions.
+    /// Begins a copy of all sessions that have not ended, including evicted ones and those of idempotency
+    /// keys.
     pub(crate) fn copy(&self) -> Cursor {
-        let keys = self.keys.records.by_id.keys().filter(|_| !Mutant::CopyLacksKeys.is_on());
-        let mut left: Vec<_> =
-            self.open.by_id.keys().chain(self.evicted.keys()).chain(keys).copied().collect();
+        let mut left: Vec<_> = self.open.by_id.keys().chain(self.evicted.keys()).copied().collect();
+        if !Mutant::CopyLacksKeys.is_on() {
+            left.extend(self.keys.records.by_id.keys().copied());
+        }
+
+        // A session can be both open and evicted.
         left.sort_unstable_by(|a, b| b.cmp(a));
         left.dedup();
         Cursor { left, number: 0 }
     }
 
-    /// The next part of a copy, of about `bytes`; empty at the end.
-    pub(crate) fn copy_next(&self, cursor: &mut Cursor, bytes: usize) -> Vec<SessionCopy> {
+    /// The next part of a copy, of about `max_bytes`. An empty part means that the copy is complete.
+    pub(crate) fn copy_next(&self, cursor: &mut Cursor, max_bytes: usize) -> Vec<SessionCopy> {
         let mut copies = Vec::new();
-        let mut taken = 0;
-        while taken < bytes
+        let mut bytes = 0;
+        while bytes < max_bytes
             && let Some(id) = cursor.left.last().copied()
         {
             let evicted_below = self.evicted.get(&id).copied().unwrap_or_default();
             let Some(session) = self.get(id) else {
-                cursor.left.pop();
-                cursor.number = 0;
-                // A session that has ended meanwhile adds no bytes: a part without any session would be
-                // mistaken for the end.
+                // The session was evicted, or has ended since the copy began. An ended one adds no bytes:
+                // otherwise a run of them could fill a part, which would be empty and be mistaken for the
+                // end.
+                cursor.finish_session();
                 if evicted_below > 0 {
-                    taken += size_of::<SessionCopy>();
+                    bytes += size_of::<SessionCopy>();
                     copies.push(SessionCopy { session: id, evicted_below, ..SessionCopy::default() });
                 }
                 continue;
             };
-            taken += size_of::<SessionCopy>();
+
+            bytes += size_of::<SessionCopy>();
             let Session { floor, last, used_at, .. } = *session;
             let mut copy =
                 SessionCopy { session: id, floor, evicted_below, last, used_at, answers: Vec::new() };
+
+            // The answers of a session may be spread over several parts. Each part takes at least one, so
+            // that the copy makes progress.
             let first = session.answers.partition_point(|kept| kept.number < cursor.number);
             for kept in session.answers.range(first..) {
-                if taken >= bytes && !copy.answers.is_empty() {
+                if bytes >= max_bytes && !copy.answers.is_empty() {
                     break;
                 }
-                taken += kept.size();
+                bytes += kept.size();
                 cursor.number = kept.number.saturating_add(1);
                 copy.answers.push(kept.clone());
             }
+
             if first + copy.answers.len() == session.answers.len() {
-                cursor.left.pop();
-                cursor.number = 0;
+                cursor.finish_session();
             }
             copies.push(copy);
         }
         copies
     }
 
-    /// Adds the record of another replica.
+    /// Merges the copy of a session into this replica's record of it. Merging a copy twice has no further
+    /// effect.
     pub(crate) fn merge(&mut self, copy: SessionCopy) {
         if self.ended.contains(&copy.session) {
             return;
         }
+
+        // The entry of a later request may have arrived before the copy, and have created a record that knows
+        // nothing of the eviction. So this also raises the watermark of an existing record.
         if copy.evicted_below > 0 {
-            // A later request may have come before the copy, and have begun a record without a watermark.
             self.evict(&[EvictedSession { id: copy.session, below: copy.evicted_below }]);
         }
         if copy.floor == 0 && copy.answers.is_empty() {
             return;
         }
+
         self.change(copy.session, |session| {
             session.last = copy.last.max(session.last);
             if !Mutant::CopyLacksWatermarks.is_on() {
                 session.acknowledge_below(copy.floor);
             }
             for kept in copy.answers {
-                // An answer from the log is at least as new.
+                // An answer that has come through the log is at least as new as the copied one.
                 if session.position(kept.number).is_err() {
                     session.keep(kept);
                 }
@@ -142,6 +169,7 @@ mod tests {
         }
         of.end(SessionId(3));
         of.evict(&[EvictedSession { id: SessionId(4), below: 6 }]);
+
         let mut copy = Sessions::new(&Limits::default());
         of.ended().into_iter().for_each(|session| copy.end(session));
         let mut cursor = of.copy();
@@ -154,6 +182,7 @@ mod tests {
             parts += 1;
             next.iter().chain(&next).cloned().for_each(|part| copy.merge(part));
         }
+
         assert!(parts > 2, "{parts}");
         assert_eq!(copy.bytes(), of.bytes());
         assert_eq!(copy.ended(), of.ended());
@@ -181,6 +210,7 @@ mod tests {
             let answered = Answered { acknowledged_below: 1, ..answer_to(id) };
             of.answer(&answered, Seq(session), Default::default(), Timestamp(0));
         }
+
         let mut cursor = of.copy();
         (1..100).for_each(|session| of.end(SessionId(session)));
         let next = of.copy_next(&mut cursor, 200);

@@ -1,10 +1,12 @@
-//! Eviction: when the limits are reached, the sessions that were idle for the longest time lose their
-//! answers.
+//! Eviction of idle sessions, which bounds the memory for the answers that are kept for retries.
 //!
-//! The primary chooses them, and an entry of the log names them with their watermarks, so that every replica
-//! drops the same. A request below the watermark may have been executed: it is refused for as long as the
-//! session lasts. Later requests of the session are executed as if nothing had happened, so a client that is
-//! only quiet does not notice.
+//! When a partition has too many sessions, or a node too many bytes of answers, the sessions that were idle
+//! for the longest time lose their answers. The primary chooses them, and an entry of the log names each with
+//! a request number, so that every replica drops the same answers: those below that number.
+//!
+//! A request below the number may have been executed, so it is refused for as long as the session lasts.
+//! Later requests of the session are executed as if nothing had happened, so a client that is only quiet does
+//! not notice.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, RequestId, SessionId};
@@ -12,11 +14,11 @@ use embergrid_types::{Error, RequestId, SessionId};
 use super::{Session, Sessions};
 use crate::partition::replica::entry::EvictedSession;
 
-/// Evicted sessions that are remembered. With more of them, new sessions are refused: a session that is
-/// forgotten could have a retry executed a second time.
+/// The number of evicted sessions that are remembered. Beyond it, new sessions are refused, because
+/// forgetting an evicted one could have its retry executed a second time.
 const MAX_EVICTED: usize = 65_536;
-/// The search for idle sessions goes through all of them. So it evicts a share of them, which is one in this
-/// many.
+/// The search for idle sessions goes through all of them. So that it is rare, each eviction frees
+/// `max_sessions / SHARE` more records than are needed.
 const SHARE: usize = 16;
 
 /// The purpose of an eviction.
@@ -49,49 +51,64 @@ impl Sessions {
             && !self.open.by_id.contains_key(&session)
     }
 
-    /// Chooses the sessions to evict. None if there is nothing to evict, or an eviction is about to be
-    /// committed.
+    /// Chooses the sessions to evict, for the primary to put into an entry. Returns `None` if there is
+    /// nothing to evict, or an earlier eviction is not committed yet.
     pub(crate) fn choose_idle(&mut self, goal: EvictionGoal) -> Option<Box<[EvictedSession]>> {
         if self.is_evicting {
             return None;
         }
-        let is_of_use = |session: &Session| goal == EvictionGoal::Session || !session.answers.is_empty();
-        let candidates = self.open.by_id.iter().filter(|(_, session)| is_of_use(session));
-        // A session with requests in progress is not idle, and keeps its record.
-        let rank =
-            |(id, session): (&SessionId, &Session)| (!session.in_progress.is_empty(), session.last, *id);
-        let mut candidates: Vec<_> = candidates.map(rank).collect();
+
+        // Sort the sessions by the entry with their last answer. Those with requests in progress come last:
+        // they are not idle, and keep their records anyway.
+        let mut candidates = Vec::new();
+        for (id, session) in self.open.by_id.iter() {
+            if goal == EvictionGoal::Answers && session.answers.is_empty() {
+                continue;
+            }
+            let is_busy = !session.in_progress.is_empty();
+            candidates.push((is_busy, session.last, *id));
+        }
         candidates.sort_unstable();
-        let most = (self.open.by_id.len() + 1).saturating_sub(self.max_sessions) + self.max_sessions / SHARE;
-        let half = self.open.bytes.div_ceil(2);
+
+        // The excess includes the session that is about to be admitted.
+        let excess_sessions = (self.open.by_id.len() + 1).saturating_sub(self.max_sessions);
+        let sessions_to_free = excess_sessions + self.max_sessions / SHARE;
+        let bytes_to_free = self.open.bytes.div_ceil(2);
+
         let mut chosen = Vec::new();
-        let mut freed = 0;
+        let mut freed_bytes = 0;
         for (_, _, id) in candidates {
-            let wanted = match goal {
-                EvictionGoal::Session if chosen.len() < most => usize::MAX,
-                EvictionGoal::Answers if freed < half => half - freed,
+            let wanted_bytes = match goal {
+                EvictionGoal::Session if chosen.len() < sessions_to_free => usize::MAX,
+                EvictionGoal::Answers if freed_bytes < bytes_to_free => bytes_to_free - freed_bytes,
                 _ => break,
             };
             let Some(session) = self.open.by_id.get(&id) else { continue };
-            let (below, bytes) = session.oldest(wanted);
-            freed += bytes;
+            let (below, bytes) = session.oldest(wanted_bytes);
+            freed_bytes += bytes;
             chosen.push(EvictedSession { id, below });
         }
-        self.is_evicting = !chosen.is_empty();
-        self.is_evicting.then(|| chosen.into())
+
+        if chosen.is_empty() {
+            return None;
+        }
+        self.is_evicting = true;
+        Some(chosen.into())
     }
 
-    /// An entry has evicted sessions.
+    /// Applies a committed eviction.
     pub(crate) fn evict(&mut self, evicted: &[EvictedSession]) {
         self.is_evicting = false;
         for &EvictedSession { id, below } in evicted {
             if self.ended.contains(&id) {
                 continue;
             }
+
             if !Mutant::ForgetsEvicted.is_on() {
-                let known = self.evicted.entry(id).or_default();
-                *known = below.max(*known);
+                let evicted_below = self.evicted.entry(id).or_default();
+                *evicted_below = below.max(*evicted_below);
             }
+
             let Some(session) = self.open.by_id.get_mut(&id) else { continue };
             self.open.bytes -= session.bytes;
             session.drop_answers(below);
@@ -99,6 +116,9 @@ impl Sessions {
             if !Mutant::ForgetsEvicted.is_on() {
                 session.floor = session.floor.max(below);
             }
+
+            // The record stays if only its oldest answers were evicted, or if the session has sent further
+            // requests.
             if session.answers.is_empty() && session.in_progress.is_empty() {
                 self.open.by_id.remove(&id);
             }
@@ -107,12 +127,13 @@ impl Sessions {
 }
 
 impl Session {
-    /// The number below which the oldest answers have so many bytes, or all of them, and how many they have.
-    fn oldest(&self, wanted: usize) -> (u64, usize) {
+    /// Takes the oldest answers until they have `wanted_bytes`, or all of them if they have less. Returns the
+    /// request number after the last one taken, and their size.
+    fn oldest(&self, wanted_bytes: usize) -> (u64, usize) {
         let mut below = self.floor;
         let mut bytes = 0;
         for kept in &self.answers {
-            if bytes >= wanted {
+            if bytes >= wanted_bytes {
                 break;
             }
             bytes += kept.size();
@@ -159,6 +180,7 @@ mod tests {
         answer(&mut sessions, id(1, 6), 3);
         assert!(sessions.is_full_for(SessionId(3)) && !sessions.is_full_for(SessionId(1)));
         assert_eq!(evict(&mut sessions, EvictionGoal::Session), [2]);
+
         for session in 3..1_000 {
             answer(&mut sessions, id(session, 1), session + 1);
             evict(&mut sessions, EvictionGoal::Session);
@@ -174,9 +196,11 @@ mod tests {
         answer(&mut sessions, id(1, 5), 1);
         evict(&mut sessions, EvictionGoal::Session);
         assert!(matches!(sessions.find(id(1, 6)), RequestStatus::New));
+
         answer(&mut sessions, id(1, 6), 2);
         assert!(matches!(sessions.find(id(1, 6)), RequestStatus::Answered(_)));
         assert!(matches!(sessions.find(id(1, 5)), RequestStatus::Evicted), "its record is another one now");
+
         sessions.end(SessionId(1));
         assert!(!sessions.knows(SessionId(1)));
     }
@@ -188,6 +212,7 @@ mod tests {
         sessions.start(id(1, 2), OpId(7));
         answer(&mut sessions, id(2, 1), 2);
         assert_eq!(evict(&mut sessions, EvictionGoal::Session), [2], "the other one is not idle");
+
         let both = [1, 2].map(|session| EvictedSession { id: SessionId(session), below: 2 });
         sessions.evict(&both);
         assert!(matches!(sessions.find(id(1, 2)), RequestStatus::InProgress(OpId(7))));

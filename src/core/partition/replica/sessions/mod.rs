@@ -11,6 +11,7 @@
 //!
 //! When the limits are reached, the sessions that were idle for the longest time lose their answers
 //! ([`eviction`]). An idempotency key is a session too. It is never evicted, and expires instead ([`keys`]).
+//! `copy` transfers the sessions to a new replica, and `purge` removes erased data from their answers.
 
 mod copy;
 mod eviction;
@@ -34,7 +35,7 @@ use crate::{
     store::{prefetch_range, prefetch_value},
 };
 
-/// Ended sessions that are remembered, so that a late request of theirs is not executed.
+/// The number of ended sessions that are remembered, so that a late request of theirs is not executed.
 const MAX_ENDED: usize = 4_096;
 
 /// The progress of a request.
@@ -42,7 +43,7 @@ const MAX_ENDED: usize = 4_096;
 pub(crate) enum RequestStatus<'a> {
     /// It has not been executed.
     New,
-    /// It waits as this operation.
+    /// It is being executed as this operation.
     InProgress(OpId),
     /// Its answer is in an uncommitted entry.
     Appended(Seq),
@@ -57,58 +58,70 @@ pub(crate) enum RequestStatus<'a> {
 /// The sessions that have sent requests to this partition.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Those of SDKs.
+    /// The sessions of SDK clients.
     open: Records,
+    /// The sessions of idempotency keys.
     keys: Keys,
     /// For each evicted session, the number below which requests may have been executed.
     evicted: IntMap<SessionId, u64>,
     /// The primary has appended an eviction that is not committed yet.
     is_evicting: bool,
+    /// The sessions that an entry has ended, at most [`MAX_ENDED`] of them.
     ended: BTreeSet<SessionId>,
     /// Sessions that are over as far as the node knows, while no entry has ended them yet.
     leaving: BTreeSet<SessionId>,
+    /// The number of SDK sessions from which on idle ones are evicted.
     max_sessions: usize,
+    /// The limit for one session's kept answers and requests in progress together.
     max_answers: usize,
+    /// The limit for the bytes of one session's kept answers.
     max_bytes: usize,
 }
 
-/// The sessions of one kind.
+/// The sessions of one kind: those of SDK clients, or those of idempotency keys.
 #[derive(Debug, Default)]
 struct Records {
     by_id: IntMap<SessionId, Session>,
-    /// The size of their answers.
+    /// The size of all their answers, in bytes.
     bytes: usize,
 }
 
+/// The record of one session in this partition.
 #[derive(Debug, Default)]
 struct Session {
-    /// The watermark: requests below are not executed again.
+    /// The watermark: requests below this number are not executed again.
     floor: u64,
-    /// By request number, ascending.
+    /// The committed answers, in ascending order of their request numbers.
     answers: VecDeque<KeptAnswer>,
+    /// The size of those answers.
     bytes: usize,
-    /// The entry with its last answer.
+    /// The entry with its last answer. Eviction takes the sessions with the oldest first.
     last: Seq,
-    /// The time of that entry, if this is the session of a key.
+    /// The time of that entry, if this is the session of an idempotency key.
     used_at: Timestamp,
+    /// At the primary, the requests without a committed answer, by their numbers.
     in_progress: SortedQueue<u64, InProgress>,
 }
 
 /// A request without a committed answer.
 #[derive(Clone, Copy, Debug)]
 enum InProgress {
+    /// It is being executed as this operation.
     Operation(OpId),
+    /// Its answer is in the uncommitted entry at this seq.
     Appended(Seq),
 }
 
 /// A committed answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct KeptAnswer {
+    /// The number of the request in its session.
     number: u64,
     /// The map of a request with an idempotency key.
     map: Option<MapId>,
-    /// The catalog version of its entry.
+    /// The catalog version of its entry, which tells whether a purge covers it.
     view: CatalogVersion,
+    /// Tells a retry from another request with the same idempotency key.
     pub(crate) fingerprint: Fingerprint,
     pub(crate) answer: Answer,
 }
@@ -119,7 +132,7 @@ impl KeptAnswer {
     }
 }
 
-/// About how many bytes it takes to keep an answer.
+/// The approximate memory that it takes to keep an answer, in bytes.
 fn kept_bytes(answer: &Answer) -> usize {
     let contents = match answer {
         Ok(outcome) => outcome.size(),
@@ -154,16 +167,18 @@ impl Sessions {
 
     /// Prefetches a session's oldest answer, and the slot for its next.
     pub(crate) fn prefetch(&self, id: SessionId) {
-        if let Some(session) = self.get(id) {
-            prefetch_value(session);
-            if let Some((oldest, newest)) = session.answers.front().zip(session.answers.back()) {
-                prefetch_value(oldest);
-                prefetch_range(std::ptr::from_ref(newest).cast(), 2 * size_of::<KeptAnswer>());
-            }
+        let Some(session) = self.get(id) else { return };
+        prefetch_value(session);
+
+        if let Some(oldest) = session.answers.front()
+            && let Some(newest) = session.answers.back()
+        {
+            prefetch_value(oldest);
+            prefetch_range(std::ptr::from_ref(newest).cast(), 2 * size_of::<KeptAnswer>());
         }
     }
 
-    /// The progress of a request.
+    /// Looks up the progress of a request, which tells a first attempt from a retry.
     pub(crate) fn find(&self, id: RequestId) -> RequestStatus<'_> {
         let Some(session) = self.get(id.session) else {
             return if self.is_evicted(id) {
@@ -177,20 +192,24 @@ impl Sessions {
         if id.number < session.floor {
             return if self.is_evicted(id) { RequestStatus::Evicted } else { RequestStatus::Forgotten };
         }
-        match session.in_progress.get(id.number).filter(|_| !Mutant::ForgetsUnderWay.is_on()) {
-            Some(InProgress::Operation(op)) => return RequestStatus::InProgress(*op),
-            Some(InProgress::Appended(seq)) => return RequestStatus::Appended(*seq),
-            None => {}
+
+        if let Some(in_progress) = session.in_progress.get(id.number)
+            && !Mutant::ForgetsUnderWay.is_on()
+        {
+            return match *in_progress {
+                InProgress::Operation(op) => RequestStatus::InProgress(op),
+                InProgress::Appended(seq) => RequestStatus::Appended(seq),
+            };
         }
+
         match session.position(id.number) {
-            Ok(at) => RequestStatus::Answered(&session.answers[at]),
+            Ok(index) => RequestStatus::Answered(&session.answers[index]),
             Err(_) => RequestStatus::New,
         }
     }
 
-    /// Refuses a new request if its answer would exceed the limits. Answers below the watermark of the
-    /// request do not count. The request at the watermark is admitted anyway: no answer can be acknowledged
-    /// before it has its own.
+    /// Refuses a new request if keeping its answer would exceed the limits. `acknowledged_below` is the
+    /// watermark that came with the request.
     pub(crate) fn check(&self, id: RequestId, acknowledged_below: u64) -> Result<(), Error> {
         let Some(session) = self.get(id.session) else { return self.check_new(id.session) };
         if session.answers.len() + session.in_progress.len() < self.max_answers
@@ -198,13 +217,22 @@ impl Sessions {
         {
             return Ok(());
         }
-        let kept = session.answers.partition_point(|kept| kept.number < acknowledged_below);
-        let bytes: usize = session.answers.range(kept..).map(KeptAnswer::size).sum();
-        let answers = session.answers.len() - kept + session.in_progress.len();
-        let is_lowest = id.number == acknowledged_below;
-        if is_lowest || (answers < self.max_answers && bytes < self.max_bytes) {
+
+        // The session is full, but the answers that this request acknowledges will be dropped when it
+        // commits. So they do not count.
+        let acknowledged = session.answers.partition_point(|kept| kept.number < acknowledged_below);
+        let bytes: usize = session.answers.range(acknowledged..).map(KeptAnswer::size).sum();
+        let answers = session.answers.len() - acknowledged + session.in_progress.len();
+        if answers < self.max_answers && bytes < self.max_bytes {
             return Ok(());
         }
+
+        // The request at the watermark is always admitted. If later requests have overtaken request 1 and
+        // filled the session, the client cannot acknowledge any of them before it has the answer to 1.
+        if id.number == acknowledged_below {
+            return Ok(());
+        }
+
         let client = if id.session.is_keyed() {
             "the idempotency key".into()
         } else {
@@ -214,52 +242,60 @@ impl Sessions {
             .hint("acknowledge answers before sending more"))
     }
 
-    /// A request waits as an operation.
+    /// Notes that a request is being executed as the operation `op`.
     pub(crate) fn start(&mut self, id: RequestId, op: OpId) {
-        self.note(id, InProgress::Operation(op));
+        self.note_in_progress(id, InProgress::Operation(op));
     }
 
-    /// The answer to a request is in the uncommitted entry at `seq`.
+    /// Notes that the answer to a request is in the uncommitted entry at `seq`.
     pub(crate) fn append(&mut self, id: RequestId, seq: Seq) {
-        self.note(id, InProgress::Appended(seq));
+        self.note_in_progress(id, InProgress::Appended(seq));
     }
 
-    fn note(&mut self, id: RequestId, in_progress: InProgress) {
+    fn note_in_progress(&mut self, id: RequestId, in_progress: InProgress) {
         if !self.ended.contains(&id.session) {
             self.change(id.session, |session| session.in_progress.insert(id.number, in_progress));
         }
     }
 
-    /// Changes the record of a session, which begins with what an eviction has left of it.
+    /// Applies `change` to the record of a session, which is created if need be, and keeps the byte counts up
+    /// to date.
     fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
         let Sessions { open, keys, evicted, .. } = self;
         let records = if id.is_keyed() { &mut keys.records } else { open };
         let session = records.by_id.entry(id).or_insert_with(|| {
+            // A session that returns after its eviction must not have its old requests executed again.
             let floor = evicted.get(&id).copied().unwrap_or_default();
             Session { floor, ..Session::default() }
         });
-        let before = session.bytes;
+
+        let bytes_before = session.bytes;
         if id.is_keyed() {
             keys.usage.track(session, change)
         } else {
             change(session)
         }
-        records.bytes = records.bytes - before + session.bytes;
+        records.bytes = records.bytes - bytes_before + session.bytes;
     }
 
-    /// A request was refused, and a retry is to be executed as if it were the first.
+    /// Forgets a request that was refused without a recorded answer, so that a retry is executed as if it
+    /// were the first attempt.
     pub(crate) fn release(&mut self, id: RequestId) {
         let records = &mut self.records_of(id.session).by_id;
         let Some(session) = records.get_mut(&id.session) else { return };
+
         session.in_progress.remove(id.number);
         if session.in_progress.is_empty() && !session.is_remembered() {
             records.remove(&id.session);
         }
     }
 
-    /// The primary has stepped down: none of its requests is in progress here any more.
+    /// Forgets all that is uncommitted, when the primary steps down: requests in progress, an eviction, and
+    /// an expiry of keys.
     pub(crate) fn forget_in_progress(&mut self) {
-        (self.is_evicting, self.keys.is_expiring) = (false, false);
+        self.is_evicting = false;
+        self.keys.is_expiring = false;
+
         for records in [&mut self.open, &mut self.keys.records] {
             records.by_id.retain(|_, session| {
                 session.in_progress = SortedQueue::default();
@@ -268,12 +304,14 @@ impl Sessions {
         }
     }
 
-    /// The entry at `seq` and `time`, with the answer to a request, was committed.
+    /// Keeps the answer that a committed entry carries, and drops those that its request has acknowledged.
+    /// `seq`, `view` and `time` are those of the entry.
     pub(crate) fn answer(&mut self, answered: &Answered, seq: Seq, view: CatalogVersion, time: Timestamp) {
         let Answered { id, acknowledged_below, fingerprint, map, ref answer } = *answered;
         if self.ended.contains(&id.session) {
             return;
         }
+
         self.change(id.session, |session| {
             session.last = seq;
             session.in_progress.remove(id.number);
@@ -284,7 +322,7 @@ impl Sessions {
         self.keys.renew(id.session, time);
     }
 
-    /// A session is over. Its end is replicated as soon as an entry can be appended.
+    /// Notes that a session is over. Its end is replicated as soon as an entry can be appended.
     pub(crate) fn leave(&mut self, session: SessionId) {
         if !self.ended.contains(&session) {
             remember(&mut self.leaving, session);
@@ -301,27 +339,29 @@ impl Sessions {
         self.get(session).is_some() || self.evicted.contains_key(&session)
     }
 
-    /// A session that is over has left nothing here: there is nothing to replicate.
+    /// Forgets that a session is over, without an entry. That is for a session which has left nothing here.
     pub(crate) fn ignore(&mut self, session: SessionId) {
         self.leaving.remove(&session);
     }
 
-    /// Clears the sessions before a copy is received. Those that this node knows to have ended are not in the
-    /// copy, and are kept.
+    /// Clears the sessions before a learner receives its copy. Those that are `leaving` stay, because only
+    /// this node knows about them, and the copy would not bring them back.
     pub(crate) fn reset(&mut self, limits: &Limits) {
         let leaving = std::mem::take(&mut self.leaving);
         *self = Sessions { leaving, ..Sessions::new(limits) };
     }
 
-    /// An entry has ended a session.
+    /// Drops the record of a session that a committed entry has ended.
     pub(crate) fn end(&mut self, session: SessionId) {
         self.leaving.remove(&session);
         self.evicted.remove(&session);
-        self.open.bytes -= self.open.by_id.remove(&session).map_or(0, |session| session.bytes);
+        if let Some(record) = self.open.by_id.remove(&session) {
+            self.open.bytes -= record.bytes;
+        }
         remember(&mut self.ended, session);
     }
 
-    /// About how many bytes the answers of SDK sessions take.
+    /// The approximate size of the answers of SDK sessions, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.open.bytes
     }
@@ -334,6 +374,7 @@ impl Sessions {
 }
 
 impl Session {
+    /// The index of the answer to a request, or else the index at which it would be inserted.
     fn position(&self, number: u64) -> Result<usize, usize> {
         // Requests arrive almost in order, so try the end first.
         match self.answers.back() {
@@ -349,11 +390,13 @@ impl Session {
         self.floor > 0 || !self.answers.is_empty()
     }
 
+    /// Raises the watermark, and drops the answers below it.
     fn acknowledge_below(&mut self, floor: u64) {
         let floor = if Mutant::DropsAnswersEarly.is_on() { floor + 1 } else { floor };
         if floor <= self.floor {
             return;
         }
+
         if !Mutant::ForgetsWatermark.is_on() {
             self.floor = floor;
         }
@@ -361,30 +404,37 @@ impl Session {
     }
 
     fn drop_answers(&mut self, below: u64) {
-        while self.answers.front().is_some_and(|kept| kept.number < below) {
-            self.bytes -= self.answers.pop_front().map_or(0, |kept| kept.size());
+        while let Some(dropped) = self.answers.pop_front_if(|kept| kept.number < below) {
+            self.bytes -= dropped.size();
         }
     }
 
-    /// Replaces an answer of the same number: a learner may have copied that one just before it expired.
+    /// Adds an answer, unless it is acknowledged already.
     fn keep(&mut self, kept: KeptAnswer) {
         if kept.number < self.floor {
             return;
         }
         self.bytes += kept.size();
-        // Most keys have one answer.
+
+        // Most idempotency keys get only one answer, and a first push would allocate space for several.
         if self.answers.capacity() == 0 {
             self.answers.reserve_exact(1);
         }
+
         match self.position(kept.number) {
-            Err(at) if at == self.answers.len() => self.answers.push_back(kept),
-            Err(at) => self.answers.insert(at, kept),
-            Ok(at) => self.bytes -= std::mem::replace(&mut self.answers[at], kept).size(),
+            Err(index) if index == self.answers.len() => self.answers.push_back(kept),
+            Err(index) => self.answers.insert(index, kept),
+            // A learner may have copied the answer of a key just before that expired. If the key is then used
+            // again, the new answer replaces the copied one.
+            Ok(index) => {
+                let replaced = std::mem::replace(&mut self.answers[index], kept);
+                self.bytes -= replaced.size();
+            }
         }
     }
 }
 
-/// Adds a session to a bounded set, from which the oldest is dropped.
+/// Adds a session to a set of at most [`MAX_ENDED`]. A full set drops its lowest id, as the oldest.
 fn remember(sessions: &mut BTreeSet<SessionId>, session: SessionId) {
     sessions.insert(session);
     if sessions.len() > MAX_ENDED {
@@ -447,12 +497,14 @@ mod tests {
         for number in 1..=4 {
             sessions.answer(&answered(number, 0), Seq(1), Default::default(), Timestamp(0));
         }
+
         sessions.answer(&answered(9, 4), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(
             [1, 3, 4, 5].map(|number| known(&sessions, number)),
             ["forgotten", "forgotten", "answered", "new"]
         );
         assert_eq!(sessions.kept(SessionId(1)), 2);
+
         sessions.answer(&answered(10, 1), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(known(&sessions, 3), "forgotten", "a watermark never goes back");
     }
@@ -487,9 +539,11 @@ mod tests {
         sessions.answer(&answered(2, 0), Seq(1), Default::default(), Timestamp(0));
         assert_eq!(sessions.check(id(3), 0), Ok(()));
         sessions.start(id(3), OpId(1));
+
         let refusal = sessions.check(id(4), 0).unwrap_err();
         assert_eq!(refusal.class, embergrid_types::Class::Overloaded);
         assert_eq!(sessions.check(id(4), 2), Ok(()));
+
         let mut sessions = self::sessions(99, 100);
         sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
         sessions.answer(&answered(2, 0), Seq(1), Default::default(), Timestamp(0));
@@ -513,6 +567,7 @@ mod tests {
         sessions.answer(&answered(1, 0), Seq(1), Default::default(), Timestamp(0));
         let of = |session| RequestId { session: SessionId(session), number: 1 };
         sessions.answer(&Answered { id: of(2), ..answered(1, 0) }, Seq(1), Default::default(), Timestamp(0));
+
         sessions.end(SessionId(1));
         assert_eq!(known(&sessions, 1), "forgotten");
         assert_eq!(known(&sessions, 2), "forgotten");

@@ -1,7 +1,11 @@
-//! Redaction of kept answers at a purge (rule 96).
+//! Redacts the answers that are kept for retries, at a purge (rule 96).
+//!
+//! After an erasure has removed an entity's rows, a *purge* removes the traces that they have left elsewhere.
+//! Kept answers are among those, because they may hold rows, or error messages that quote values.
 //!
 //! An answer loses all data that the store does not have, except the scores and decisions of a row that still
-//! exists. The answer itself stays, so a retry is never executed again.
+//! exists. If too little is left, it is replaced by an error which says whether the request was applied. The
+//! answer is never dropped, so a retry is never executed again.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Purge;
@@ -17,6 +21,7 @@ use crate::{
     store::{Record, Writer},
 };
 
+// The messages of the errors that replace purged answers.
 const REFUSED: &str = "the request was refused before, and an erasure has purged the reason";
 const APPLIED: &str = "the request was applied before, and an erasure has purged its answer";
 const NOT_APPLIED: &str =
@@ -28,23 +33,37 @@ impl Sessions {
         if Mutant::PurgeKeepsAnswers.is_on() {
             return;
         }
-        let redact = |session: &mut Session| {
-            let covered = session.answers.iter_mut().filter(|kept| purge.covers(kept.map, kept.view));
-            covered.for_each(|kept| kept.redact(purge, store));
-            session.bytes = session.answers.iter().map(KeptAnswer::size).sum();
-        };
-        self.open.by_id.values_mut().for_each(redact);
-        self.keys.records.by_id.values_mut().for_each(|session| self.keys.usage.track(session, redact));
+
+        for session in self.open.by_id.values_mut() {
+            session.redact(purge, store);
+        }
+        for session in self.keys.records.by_id.values_mut() {
+            self.keys.usage.track(session, |session| session.redact(purge, store));
+        }
+
         for records in [&mut self.open, &mut self.keys.records] {
             records.bytes = records.by_id.values().map(|session| session.bytes).sum();
         }
     }
 }
 
+impl Session {
+    fn redact(&mut self, purge: &Purge, store: &Writer) {
+        for kept in &mut self.answers {
+            if purge.covers(kept.map, kept.view) {
+                kept.redact(purge, store);
+            }
+        }
+        self.bytes = self.answers.iter().map(KeptAnswer::size).sum();
+    }
+}
+
 impl KeptAnswer {
-    /// The answer to a retry. An update returns its whole row, so the scores alone cannot answer it.
+    /// The answer to a retry of the operation `op`.
     pub(crate) fn repeat(&self, op: &Op) -> Answer {
         match &self.answer {
+            // An update returns its whole row, so a row that a purge has reduced to its scores cannot answer
+            // it.
             Ok(outcome) if matches!(op, Op::Update(_)) && outcome.has_only_scores() => {
                 Err(self.purged(outcome).into())
             }
@@ -55,38 +74,59 @@ impl KeptAnswer {
     fn redact(&mut self, purge: &Purge, store: &Writer) {
         self.answer = match &self.answer {
             Ok(outcome) => self.redacted(outcome, purge, store).ok_or_else(|| self.purged(outcome).into()),
+            // An earlier purge has replaced this outcome. It must not turn into a refusal now.
             Err(error) if [APPLIED, NOT_APPLIED].contains(&&*error.message) => return,
             // The text of a refusal may quote a key or a value.
             Err(error) => Err(Error::new(error.class, REFUSED).into()),
         };
     }
 
-    /// The outcome with its rows as they are stored now, or with the scores of a row that was written since.
-    /// `None` if a row is gone, or if it has the result of a processor.
+    /// The outcome with its rows as they are stored now, or with only the scores of a row that was written
+    /// since.
+    ///
+    /// Returns `None` if the outcome cannot be kept: one of its rows is not found in the store, or it has the
+    /// result of an entry processor.
     fn redacted(&self, outcome: &Outcome, purge: &Purge, store: &Writer) -> Option<Outcome> {
-        let stored = |row: &Record| store.find(self.map?, store.hash(row.key()), row.key());
+        // Only the answers of idempotency keys name their map. The rows of other answers are never found.
+        let find_stored = |row: &Record| store.find(self.map?, store.hash(row.key()), row.key());
         let mut outcome = outcome.clone();
-        // The client of a key expects that a replaced row may be omitted (rule 85).
-        if self.map.is_some() && outcome.applied && outcome.version.is_some() {
-            outcome.old_omitted |= outcome.old.take().is_some();
+
+        // The client of a key expects that a replaced row may be omitted (rule 85), so it is simply dropped.
+        let has_written_row = outcome.applied && outcome.version.is_some();
+        if self.map.is_some() && has_written_row && outcome.old.is_some() {
+            outcome.old = None;
+            outcome.old_omitted = true;
         }
+
         if let Some(old) = &mut outcome.old {
-            *old = stored(old).filter(|now| now.row_version() == old.row_version())?;
+            let stored = find_stored(old)?;
+            if stored.row_version() != old.row_version() {
+                return None;
+            }
+            *old = stored;
         }
+
         if let Some(row) = &mut outcome.record {
-            *row = match stored(row)? {
-                now if now.row_version() == row.row_version() => now,
-                _ => only_scores(purge.schema(self.map?)?, row).ok()?,
+            let stored = find_stored(row)?;
+            *row = if stored.row_version() == row.row_version() {
+                stored
+            } else {
+                only_scores(purge.schema(self.map?)?, row).ok()?
             };
         }
+
         outcome.value.is_none().then_some(outcome)
     }
 
-    /// The error that replaces an outcome. A session takes `deadline` as final, as after an eviction. The
-    /// client of a key would repeat the request until the key has expired, and so have it executed again.
+    /// The error that replaces an outcome.
     fn purged(&self, outcome: &Outcome) -> Error {
         let message = if outcome.applied { APPLIED } else { NOT_APPLIED };
-        let error = if self.map.is_some() { Error::invalid(message) } else { Error::deadline(message) };
+
+        // An SDK session takes `deadline` as final, as it does after an eviction. The client of an
+        // idempotency key would retry on it until the key has expired, and so have the request executed
+        // again.
+        let is_keyed = self.map.is_some();
+        let error = if is_keyed { Error::invalid(message) } else { Error::deadline(message) };
         error.hint("do not repeat it: read the row instead")
     }
 }

@@ -1,8 +1,10 @@
-//! State transfer: fills a learner with a copy of the partition (protocol rule 17).
+//! State transfer: *fills* a learner, a new replica, with a copy of the partition while writes go on
+//! (protocol rule 17).
 //!
-//! The primary pins its last committed entry and replicates every later entry to the learner, as it does to
+//! The primary *pins* its last committed entry and replicates every later entry to the learner, as it does to
 //! backups. At the same time it copies the state up to there in parts, one in flight at a time: rows,
-//! sessions, the retained log, and at last a checksum to compare.
+//! sessions, the retained log, and finally a checksum to compare. `send` is the primary's side of this, and
+//! `receive` the learner's.
 //!
 //! There is no snapshot: rows are copied shard by shard, each in its version of that moment, which may be
 //! newer or older than the last entry that the learner has applied. The learner takes a row only if it has
@@ -13,10 +15,11 @@
 //! A learner that has kept an older state answers the first part with its position. If the primary's log
 //! reaches back that far, in memory or on disk, nothing is copied: the entries follow, then the checksum.
 //!
-//! A learner with a disk that is copied gets the older log first, onto its disk: see [`shipping`].
+//! A learner that has a disk and needs a full copy first gets the older log, onto its disk: see [`shipping`].
 //!
-//! There is one fill for a join id and a tenure of the primary. A learner that cannot go on is proposed for
-//! removal, and its successor has another join id. A new primary starts the fill from the beginning.
+//! A replica gets at most one fill during the tenure of a primary. A learner that cannot go on is proposed
+//! for removal, and is replaced by a new replica with another join id. A new primary starts the fill from the
+//! beginning.
 
 mod receive;
 mod send;
@@ -27,6 +30,6 @@ pub(crate) use receive::Receiver;
 pub(super) use send::Sender;
 pub(super) use shipping::Shipment;
 
-/// About how many bytes of rows, answers or entries one part holds. While a node handles a part, its other
-/// work waits.
+/// The approximate bytes of rows, answers or entries in one part. Parts are small, because a node's other
+/// work waits while it handles one.
 const PART_BYTES: usize = 128 << 10;

@@ -1,4 +1,14 @@
-//! State transfer, the learner's side.
+//! State transfer, the learner's side: builds a new replica from the parts of a *fill*.
+//!
+//! The first part *pins* an entry of the primary's log. From then on, the learner gets two streams at once:
+//! the numbered parts with the primary's state, and the entries after the pinned one. A copied row may
+//! therefore be older than what those entries have done to its key, and the entries must win:
+//!
+//! - If an entry has written the key, the store has a row, and the copy does not overwrite it.
+//! - If an entry has removed the key, a tombstone keeps the copy from bringing the row back.
+//!
+//! The last part has the checksum of the primary's rows, which proves that the result is equal. A snapshot on
+//! disk consists of the same parts, and is loaded by the same [`Receiver`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +31,7 @@ use crate::{
 /// Receives a fill.
 #[derive(Debug)]
 pub(crate) struct Receiver {
+    /// The epoch in which the fill began.
     fill: Epoch,
     /// The number of the next part.
     next: u32,
@@ -28,13 +39,15 @@ pub(crate) struct Receiver {
     pinned: Seq,
     /// Tombstones: rows that entries after the pinned one have removed. The copy must not bring them back.
     removed: BTreeSet<(MapId, Key)>,
-    /// The trim point of each outbox that those entries have trimmed.
+    /// For each outbox (a queue of events for other partitions), the version up to which those entries have
+    /// dropped its events. It serves as one tombstone for all of them.
     trimmed: BTreeMap<MapId, RowVersion>,
     is_complete: bool,
 }
 
 impl Receiver {
-    /// Begins a fill with its first part, and drops the previous state unless the part resumes it.
+    /// Begins a fill with its first part, and drops the previous state unless the part resumes it. Returns
+    /// `None` if the part cannot begin a fill of this state.
     pub(crate) fn begin(
         fill: Epoch,
         number: u32,
@@ -49,6 +62,7 @@ impl Receiver {
             Part::Resume { at } if at == state.committed() && state.persistence.is_consistent() => {}
             _ => return None,
         }
+
         let next = number.saturating_add(1);
         let pinned = state.committed().seq;
         Some(Receiver {
@@ -71,24 +85,41 @@ impl Receiver {
         self.is_complete
     }
 
-    /// Applies a part, if it is the next one. None if it comes too early.
+    /// Applies a part if it is the next one, and returns the answer for the primary. Returns `None` for a
+    /// part that comes too early or is out of place.
     pub(crate) fn take(&mut self, number: u32, part: Part, state: &mut ReplicaState) -> Option<Verdict> {
-        if number != self.next {
-            return (number < self.next).then_some(Verdict::Taken);
+        if number > self.next {
+            return None;
         }
+        // The primary repeats a part if its answer was lost.
+        if number < self.next {
+            return Some(Verdict::Taken);
+        }
+
+        // `Ended` follows the last rows, so all window states are here now.
         if let Part::Ended(_) = part {
             state.window_states.end_copy(&mut state.store);
         }
+
         match part {
             Part::Begin { .. } | Part::Resume { .. } | Part::Shipped { .. } => return None,
             Part::Rows { map, .. } if Mutant::CopyLacksMarks.is_on() && map == map.marks() => {}
             Part::Rows { map, rows } => self.install(map, rows, state),
             Part::Ended(_) if Mutant::CopyLacksEnded.is_on() => {}
+            Part::Ended(sessions) => {
+                for session in sessions {
+                    state.sessions.end(session);
+                }
+            }
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}
-            Part::Ended(sessions) => sessions.into_iter().for_each(|session| state.sessions.end(session)),
-            Part::Sessions(copies) => copies.into_iter().for_each(|copy| state.sessions.merge(copy)),
+            Part::Sessions(copies) => {
+                for copy in copies {
+                    state.sessions.merge(copy);
+                }
+            }
             Part::Log { floor, entries } => state.prepend_log(floor, &entries),
             Part::Check { at, checksum } => {
+                // Checksums are comparable only at the same entry. The primary will send another.
                 if at != state.committed() {
                     return Some(Verdict::Missed);
                 }
@@ -96,28 +127,37 @@ impl Receiver {
                     state.persistence.discard();
                     return Some(Verdict::Differs);
                 }
-                // A purge may have overtaken the copy of an answer.
-                state.sessions.purge(&state.purge, &state.store);
-                state.save();
-                self.is_complete = true;
-                self.removed = BTreeSet::new();
+                self.complete(state);
             }
         }
+
         self.next += 1;
         Some(Verdict::Taken)
     }
 
-    /// An entry was applied: records the rows that it removed.
+    /// Ends a fill whose checksum has matched.
+    fn complete(&mut self, state: &mut ReplicaState) {
+        // The entry of a purge may have overtaken a part with answers, which then still hold erased data.
+        state.sessions.purge(&state.purge, &state.store);
+        state.save();
+
+        self.is_complete = true;
+        self.removed = BTreeSet::new();
+    }
+
+    /// Records tombstones for the rows that an applied entry has removed.
     pub(crate) fn note(&mut self, entry: &Entry) {
         if self.is_complete {
             return;
         }
+
         for change in &entry.changes {
             if let Change::Trim { outbox, upto, .. } = *change {
-                // A new primary may repeat an older trim point.
-                let point = self.trimmed.entry(outbox).or_insert(upto);
-                *point = upto.max(*point);
+                // A new primary may repeat an older trim point, so the highest one is kept.
+                let trimmed = self.trimmed.entry(outbox).or_insert(upto);
+                *trimmed = upto.max(*trimmed);
             }
+
             if let Change::Remove { map, old } | Change::Expire { map, old } | Change::Evict { map, old } =
                 change
                 && !self.is_left_to_log(*map, old)
@@ -136,27 +176,34 @@ impl Receiver {
         }
     }
 
-    /// Whether a record is an event that entered its outbox after the pinned entry. The log brings it, so it
-    /// is not copied and needs no tombstone; else every write during a fill would leave one.
+    /// Whether a record is an event that entered its outbox after the pinned entry.
+    ///
+    /// The log brings such an event, so its copy is ignored, and it needs no tombstone. Otherwise every write
+    /// during a fill would leave one, when its event is delivered.
     fn is_left_to_log(&self, map: MapId, record: &Record) -> bool {
         map.is_outbox() && record.row_version().0 > self.pinned.0
     }
 
+    /// Whether an entry has removed the row under this key since the copy began.
+    fn has_tombstone(&self, map: MapId, row: &Record) -> bool {
+        !self.removed.is_empty()
+            && !Mutant::CopyRevives.is_on()
+            && Key::from_packed(row.key()).is_ok_and(|key| self.removed.contains(&(map, key)))
+    }
+
+    /// Stores copied rows, except those that entries after the pinned one have written or removed.
     fn install(&self, map: MapId, rows: Vec<Record>, state: &mut ReplicaState) {
-        let removed = &self.removed;
-        let is_removed = |row: &Record| {
-            !removed.is_empty()
-                && !Mutant::CopyRevives.is_on()
-                && Key::from_packed(row.key()).is_ok_and(|key| removed.contains(&(map, key)))
-        };
         let store = &mut state.store;
         let trimmed = self.trimmed.get(&map).copied();
-        for row in
-            rows.into_iter().filter(|row| !self.is_left_to_log(map, row) && Some(row.row_version()) > trimmed)
-        {
+
+        for row in rows {
+            let is_trimmed = trimmed.is_some_and(|upto| row.row_version() <= upto);
+            if self.is_left_to_log(map, &row) || is_trimmed || self.has_tombstone(map, &row) {
+                continue;
+            }
+
             let hash = store.hash(row.key());
-            let is_missing = || store.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on();
-            if !is_removed(&row) && is_missing() {
+            if store.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on() {
                 store.put(map, hash, row);
             }
         }
@@ -186,6 +233,7 @@ mod tests {
             trimmed: BTreeMap::new(),
             is_complete: false,
         };
+
         let changes = [2, 1]
             .map(|upto| Change::Trim { outbox, upto: RowVersion(upto), bytes: 0 })
             .into_iter()
@@ -197,6 +245,7 @@ mod tests {
             answered: None,
             changes,
         });
+
         let events = [1, 2, 3].map(|seq: u8| {
             Record::new(&Parts { row_version: RowVersion(seq.into()), ..Parts::of(&[seq], &[]) })
         });

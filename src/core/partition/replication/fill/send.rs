@@ -1,4 +1,20 @@
-//! State transfer, the primary's side.
+//! State transfer, the primary's side: sends a *fill*, a copy of the partition, to a learner (a new replica).
+//!
+//! A [`Sender`] makes the parts of the copy one at a time from the live state, and repeats each until the
+//! learner has answered it (stop-and-wait). Between parts it pauses, so that the copy does not slow down
+//! writes. The primary polls it for the next part, and passes it the learner's answers.
+//!
+//! The first part *pins* the last committed entry. The copy has to bring only the state up to there, because
+//! the learner follows the log from that entry on. The answer to that part chooses one of three ways through
+//! the [`Stage`]s:
+//!
+//! ```text
+//! no disk          Begin -> Rows -> Ended -> Sessions -> Log -> Check
+//! an empty disk    Begin -> Shipping -> Rows -> Ended -> Sessions -> Check
+//! an older state   Begin -> (Reading ->) Resume -> Check
+//! ```
+//!
+//! If the log no longer reaches back to an older state, that learner continues like one with an empty disk.
 
 use std::{sync::Arc, vec};
 
@@ -14,57 +30,68 @@ use crate::{
 /// to writes. A round trip takes a millisecond or two on an idle node, and tens of milliseconds beside many
 /// writers.
 const PAUSE_ROUND_TRIPS: u64 = 3;
-/// The longest such pause. A very late answer has waited in a queue, and caused no more work for it.
+/// The longest such pause. A very late answer has mostly waited in a queue, so it does not mean that the part
+/// was more work.
 const MAX_PAUSE_US: u64 = 50_000;
-/// The retransmission timeout of a part doubles this many times.
+/// The retransmission timeout of a part doubles at most this many times.
 const MAX_BACKOFF_SHIFT: u32 = 4;
 
 /// Sends a fill.
 #[derive(Debug)]
 pub(crate) struct Sender {
+    /// The epoch in which the fill began.
     fill: Epoch,
     stage: Stage,
     /// The number of the part in flight, or of the next one.
     number: u32,
+    /// The part that is sent and not answered yet.
     in_flight: Option<Part>,
-    /// Rows that the learner has taken.
+    /// The number of rows that the learner has taken, without those of hidden tables.
     copied: u64,
+    /// The start of the wait for the answer to the part in flight.
     sent_us: u64,
     retransmit_at_us: u64,
     /// The number of retransmissions of the part in flight.
     retransmissions: u32,
-    /// The next part is not sent before.
+    /// The earliest time to send the next part.
     paused_until_us: u64,
-    /// The learner has the retained log on its disk, and needs none in memory.
+    /// The learner gets the retained log onto its disk, and needs none in memory.
     has_shipped: bool,
     /// The pinned entry, once the learner follows the log from there.
     pub(crate) pinned: Option<Position>,
 }
 
-/// The stage of a fill. The stages follow each other in this order.
+/// The stage of a fill, which determines its next part.
 #[derive(Debug)]
 enum Stage {
+    /// The first part, which pins an entry.
     Begin,
-    /// The learner has the state up to here, and the entries after it are being read from disk.
+    /// The learner has the state up to here, and the entries after it are being read from the primary's disk.
     Reading(Position),
-    /// The log has these entries. Only the check follows.
+    /// The learner has the state up to here, and the log in memory has the entries after it.
     Resume(Position),
-    /// Instead of these two: the log goes to the disk of a learner that is copied.
+    /// The older log goes to the learner's disk. The last part of this stage pins an entry again.
     Shipping(Box<Shipper>),
+    /// The rows of all tables, shard by shard.
     Rows(Rows),
+    /// The ids of the sessions that have ended.
     Ended,
+    /// The other sessions, with the answers that they keep for retries.
     Sessions(sessions::Cursor),
-    /// Entries up to this one are left.
+    /// The retained log, newest first. The entries up to this one are left.
     Log(Seq),
+    /// The checksum of the rows.
     Check,
 }
 
-/// The rows that are left.
+/// A cursor over the rows that are left to copy.
 #[derive(Debug)]
 struct Rows {
-    /// The next map last.
+    /// The tables that are left, the current one last.
     maps: Vec<MapId>,
+    /// The next shard of the current table.
     shard: usize,
+    /// The rest of the shard that was read last.
     rows: vec::IntoIter<Record>,
 }
 
@@ -100,29 +127,32 @@ impl Sender {
         self.copied
     }
 
-    /// When the next step is due: a retransmission, or the end of a pause. None if the next step depends on
-    /// frames alone.
+    /// The time of the next retransmission, or the end of a pause. Returns `None` if no timer is running.
     pub(crate) fn next_us(&self, now_us: u64) -> Option<u64> {
-        match self.in_flight {
-            Some(_) => Some(self.retransmit_at_us),
-            None => Some(self.paused_until_us).filter(|until_us| *until_us > now_us),
+        if self.in_flight.is_some() {
+            Some(self.retransmit_at_us)
+        } else if self.paused_until_us > now_us {
+            Some(self.paused_until_us)
+        } else {
+            None
         }
     }
 
-    /// Since when the part in flight is unanswered.
+    /// The start of the wait for an answer, if a part is in flight.
     pub(crate) fn waiting_since_us(&self) -> Option<u64> {
-        self.in_flight.as_ref().map(|_| self.sent_us)
+        self.in_flight.is_some().then_some(self.sent_us)
     }
 
-    /// The epoch has changed, so the part in flight will be dropped: sends it again.
+    /// Has the part in flight sent again at once. After a change of the epoch, the learner drops the frame
+    /// that carried it.
     pub(crate) fn retransmit(&mut self, now_us: u64) {
         self.sent_us = now_us;
         self.retransmit_at_us = now_us;
         self.retransmissions = 0;
     }
 
-    /// The part to send now, if one is due. `sent` is the last entry that was sent to the learner: a checksum
-    /// waits until all committed entries were sent.
+    /// Returns the part to send now, if one is due: a new one, or the one in flight again. `sent` is the last
+    /// entry that was sent to the learner.
     pub(crate) fn poll(
         &mut self,
         state: &ReplicaState,
@@ -133,19 +163,24 @@ impl Sender {
         if self.next_us(now_us).is_some_and(|next_us| now_us < next_us) {
             return None;
         }
-        match self.in_flight {
-            Some(_) => self.retransmissions = (self.retransmissions + 1).min(MAX_BACKOFF_SHIFT),
-            None => {
-                self.in_flight = Some(self.next(state, sent)?);
-                self.sent_us = now_us;
-                self.retransmissions = 0;
-            }
+
+        if self.in_flight.is_some() {
+            self.retransmissions = (self.retransmissions + 1).min(MAX_BACKOFF_SHIFT);
+        } else {
+            self.in_flight = Some(self.next(state, sent)?);
+            self.sent_us = now_us;
+            self.retransmissions = 0;
         }
-        // Parts are large. If the receiver is only slow, a retransmission makes it slower still.
-        self.retransmit_at_us = now_us.saturating_add(retry_us.saturating_mul(1 << self.retransmissions));
+
+        // Exponential backoff, because parts are large. If the learner is only slow, a retransmission makes
+        // it slower still.
+        let timeout_us = retry_us.saturating_mul(1 << self.retransmissions);
+        self.retransmit_at_us = now_us.saturating_add(timeout_us);
         self.in_flight.clone()
     }
 
+    /// Makes the next part, and moves past the stages that have none left. Returns `None` if the part has to
+    /// wait.
     fn next(&mut self, state: &ReplicaState, sent: Seq) -> Option<Part> {
         loop {
             match &mut self.stage {
@@ -166,6 +201,7 @@ impl Sender {
                     if !copies.is_empty() {
                         return Some(Part::Sessions(copies));
                     }
+
                     let pinned = self.pinned.unwrap_or_default().seq;
                     self.stage = if self.has_shipped { Stage::Check } else { Stage::Log(pinned) };
                 }
@@ -177,42 +213,50 @@ impl Sender {
                     None => self.stage = Stage::Check,
                 },
                 Stage::Check => {
-                    let at = state.committed();
-                    return (sent >= at.seq).then(|| Part::Check { at, checksum: state.store.checksum() });
+                    // The learner can compare the checksum only at the same entry, so all committed entries
+                    // must be on their way first.
+                    let committed = state.committed();
+                    if sent < committed.seq {
+                        return None;
+                    }
+                    return Some(Part::Check { at: committed, checksum: state.store.checksum() });
                 }
             }
         }
     }
 
-    /// The learner has taken the part in flight. True if it was the last one.
+    /// Handles the answer that the learner has taken the part in flight. Returns true if the fill is
+    /// complete.
     pub(crate) fn taken(&mut self, state: &ReplicaState, now_us: u64) -> bool {
-        let round_trip_us = now_us.saturating_sub(self.sent_us);
-        if !matches!(&self.stage, Stage::Shipping(shipper) if shipper.is_catching_up()) {
-            self.paused_until_us =
-                now_us.saturating_add(round_trip_us.saturating_mul(PAUSE_ROUND_TRIPS).min(MAX_PAUSE_US));
+        // Shipping that chases new writes must not pause, or it might never end.
+        let is_catching_up = matches!(&self.stage, Stage::Shipping(shipper) if shipper.is_catching_up());
+        if !is_catching_up {
+            let round_trip_us = now_us.saturating_sub(self.sent_us);
+            let pause_us = round_trip_us.saturating_mul(PAUSE_ROUND_TRIPS).min(MAX_PAUSE_US);
+            self.paused_until_us = now_us.saturating_add(pause_us);
         }
+
         self.number += 1;
         match self.in_flight.take() {
             Some(Part::Begin { at, .. }) => {
                 self.pinned = Some(at);
                 self.stage = Stage::Rows(Rows::new(state));
-                false
             }
-            Some(Part::Rows { map, rows }) if map < MapId::HIDDEN => {
-                self.copied += rows.len() as u64;
-                false
-            }
+            Some(Part::Rows { map, rows }) if map < MapId::HIDDEN => self.copied += rows.len() as u64,
             Some(Part::Resume { at }) => {
                 self.pinned = Some(at);
                 self.stage = Stage::Check;
-                false
             }
-            Some(Part::Check { .. }) => true,
-            _ => false,
+            Some(Part::Check { .. }) => return true,
+            _ => {}
         }
+        false
     }
 
-    /// The learner has kept the state up to `has`. Returns what has to be read from disk for it.
+    /// Handles the answer that the learner has kept the state up to `has`, and so may only need the entries
+    /// after it.
+    ///
+    /// Returns the range of those that have to be read from disk first. Pass them to [`Sender::take_read`].
     pub(crate) fn resume(
         &mut self,
         has: Position,
@@ -221,19 +265,22 @@ impl Sender {
     ) -> Option<LogRange> {
         self.number += 1;
         self.in_flight = None;
+
         if state.log.after(has).is_ok() {
             self.stage = Stage::Resume(has);
             return None;
         }
+
         let range = state.log.missing_after(has, max_bytes);
         match range {
             Some(_) => self.stage = Stage::Reading(has),
+            // The learner's state is not part of this log, so it gets a full copy.
             None => self.begin_shipping(state),
         }
         range
     }
 
-    /// The learner has a disk and no state, and has not taken the first part.
+    /// Handles the answer that the learner has a disk but no state, and wants the older log before the copy.
     pub(crate) fn ship_log(&mut self, state: &ReplicaState) {
         self.number += 1;
         self.in_flight = None;
@@ -241,53 +288,65 @@ impl Sender {
     }
 
     fn begin_shipping(&mut self, state: &ReplicaState) {
-        (self.stage, self.has_shipped) = (Stage::Shipping(Box::new(Shipper::new(state))), true);
+        self.stage = Stage::Shipping(Box::new(Shipper::new(state)));
+        self.has_shipped = true;
     }
 
-    /// The page of the log that has to be read from disk now.
+    /// The page of the log that has to be read from disk now, for shipping. Each page is returned once.
     pub(crate) fn take_wanted(&mut self) -> Option<LogRange> {
         let Stage::Shipping(shipper) = &mut self.stage else { return None };
         shipper.take_wanted()
     }
 
-    /// Takes the entries that were read for the learner. If they do not close the gap, it gets a full copy.
+    /// Takes the entries that were read from disk for the learner.
     pub(crate) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
         let has = match &mut self.stage {
             Stage::Reading(has) => *has,
             Stage::Shipping(shipper) => return shipper.take_read(entries),
             _ => return,
         };
+
+        // Extend the log in memory back to the learner's state, so that the entries can be sent like any
+        // others. If they do not close the gap, the learner gets a full copy.
         let missing = entries.partition_point(|entry| entry.position.seq <= state.log.floor().seq);
         state.prepend_log(has, &entries[..missing]);
-        match state.log.after(has).is_ok() {
-            true => self.stage = Stage::Resume(has),
-            false => self.begin_shipping(state),
+        if state.log.after(has).is_ok() {
+            self.stage = Stage::Resume(has);
+        } else {
+            self.begin_shipping(state);
         }
     }
 
-    /// The learner is alive, and waits for its disk.
+    /// Handles the answer that the learner waits for its disk. It is alive, so its failure timeout starts
+    /// over.
     pub(crate) fn keep_waiting(&mut self, now_us: u64) {
         self.sent_us = now_us;
     }
 
-    /// The parts of a whole fill at once, without the retained log.
+    /// The parts of a whole fill at once, for a snapshot.
     pub(super) fn all_parts(state: &ReplicaState) -> Vec<Part> {
+        let mut parts = vec![Part::begin(state)];
+
+        // This sender pins no entry, so its stage `Log` has no parts. The call that reaches the stage `Check`
+        // also returns the checksum.
         let mut sender = Sender::new(Epoch(0));
-        let end = state.end().seq;
-        let mut parts = Vec::from_iter(sender.next(state, end));
         sender.stage = Stage::Rows(Rows::new(state));
+        let end = state.end().seq;
         while !matches!(sender.stage, Stage::Check) {
-            parts.extend(sender.next(state, end));
+            if let Some(part) = sender.next(state, end) {
+                parts.push(part);
+            }
         }
         parts
     }
 
-    /// The checksum was outdated: another one is sent under the same number.
+    /// Handles the answer that the learner was at another entry than the checksum. A new checksum is sent
+    /// under the same number.
     pub(crate) fn missed(&mut self) {
         self.in_flight = None;
     }
 
-    /// The log must be retained after this entry for a learner that does not follow it yet.
+    /// The entry after which the log must be retained, while the learner does not follow it yet.
     pub(crate) fn needs_after(&self) -> Option<Seq> {
         match (&self.stage, &self.in_flight) {
             (Stage::Reading(at) | Stage::Resume(at), _) | (_, Some(Part::Begin { at, .. })) => Some(at.seq),
@@ -304,7 +363,9 @@ impl Rows {
         Rows { maps, shard: 0, rows: Vec::new().into_iter() }
     }
 
+    /// The next part of rows, all from one shard. Returns `None` after the last table.
     fn next(&mut self, state: &ReplicaState) -> Option<Part> {
+        // Read the next shard that has rows. A table ends after its last shard, or when its map is dropped.
         while self.rows.as_slice().is_empty() {
             match state.store.shard(*self.maps.last()?, self.shard) {
                 Some(rows) => {
@@ -317,6 +378,7 @@ impl Rows {
                 }
             }
         }
+
         let map = *self.maps.last()?;
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -330,7 +392,8 @@ impl Rows {
     }
 }
 
-/// The newest retained entries up to `upto`, and the seq before them.
+/// A part with the newest retained entries up to `upto`, and the seq before its first entry. Returns `None`
+/// if none of them is retained.
 fn log_part(state: &ReplicaState, upto: Seq) -> Option<(Seq, Part)> {
     let mut entries = Vec::new();
     let mut bytes = 0;
@@ -342,6 +405,7 @@ fn log_part(state: &ReplicaState, upto: Seq) -> Option<(Seq, Part)> {
         entries.push(entry);
     }
     entries.reverse();
+
     let before = Seq(entries.first()?.position.seq.0 - 1);
     let floor = state.log.position_at(before)?;
     Some((before, Part::Log { floor, entries }))

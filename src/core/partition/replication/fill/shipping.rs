@@ -1,9 +1,14 @@
-//! Log shipping: a learner with a disk gets the primary's whole log before its rows, so that tokens stay
-//! valid (protocol rule 43).
+//! Log shipping: a learner (a new replica) with a disk gets the primary's whole log before its rows (protocol
+//! rule 43).
+//!
+//! A subscriber resumes from a position in the log, which may be so old that only the disk has it. The
+//! learner may become the primary, so it needs that log too, or the subscribers' resume tokens would become
+//! invalid.
 //!
 //! Entries travel oldest first, a page at a time, from disk to disk. Once the rest is in the primary's
-//! memory, the fill is pinned: the entries up to there follow, then [`Part::Begin`]. The learner logs all
-//! later entries too, so its log has no gap.
+//! memory, it *pins* its last committed entry. The entries up to there follow, and then [`Part::Begin`],
+//! which starts the copy of the rows at that entry. The learner logs all later entries too, so its log has no
+//! gap.
 
 use std::{mem, sync::Arc};
 
@@ -25,7 +30,7 @@ const CATCH_UP_BYTES: usize = 8 * PART_BYTES;
 /// The primary's side.
 #[derive(Debug)]
 pub(super) struct Shipper {
-    /// The last entry that was shipped; none before the first page.
+    /// The last entry that was shipped. `None` before the first page.
     shipped: Option<Seq>,
     /// The last committed entry when the shipping began.
     goal: Seq,
@@ -37,10 +42,14 @@ pub(super) struct Shipper {
 /// The read of the next page from disk.
 #[derive(Debug, Default)]
 enum Read {
+    /// No page is being read.
     #[default]
     Idle,
+    /// This page is needed, and the read has not been requested yet.
     Wanted(LogRange),
+    /// The read is requested, and its result has not arrived yet.
     UnderWay,
+    /// The disk has returned these entries.
     Done(Vec<Arc<Entry>>),
 }
 
@@ -49,7 +58,8 @@ impl Shipper {
         Shipper { shipped: None, goal: state.committed().seq, read: Read::Idle, pinned: None }
     }
 
-    /// The next part, [`Part::Begin`] at last. None while a page is read.
+    /// The next part: a page of entries, or finally [`Part::Begin`]. Returns `None` while a page is being
+    /// read from disk.
     pub(super) fn next(&mut self, state: &ReplicaState) -> Option<Part> {
         let after = self.shipped.unwrap_or_default();
         let floor = state.log.floor();
@@ -57,35 +67,49 @@ impl Shipper {
         if after >= floor.seq {
             return self.next_from_memory(after, state);
         }
+
+        // The next entries are not in memory. If an entry was pinned, the log has been trimmed since, and
+        // another is pinned later.
         self.pinned = None;
-        self.read = match read {
+        match read {
             Read::Idle if state.persistence.is_logging() && !Mutant::ShipsNoOlderLog.is_on() => {
-                let after = Position { seq: after, ..floor };
-                let max_bytes = self.page_bytes();
                 // Read past the start of the log in memory, which will have advanced by the time that the
                 // learner has the page.
-                Read::Wanted(LogRange { after, upto: state.committed().seq, max_bytes, may_skip: true })
+                self.read = Read::Wanted(LogRange {
+                    after: Position { seq: after, ..floor },
+                    upto: state.committed().seq,
+                    max_bytes: self.page_bytes(),
+                    may_skip: true,
+                });
+                None
             }
-            Read::Wanted(_) | Read::UnderWay => read,
+            Read::Wanted(_) | Read::UnderWay => {
+                self.read = read;
+                None
+            }
             Read::Done(entries) if entries.first().is_some_and(|first| first.position.seq > after) => {
-                return Some(self.ship(Seq(entries[0].position.seq.0 - 1), entries));
+                // The page begins later than requested if the disk no longer has the oldest entries.
+                let before_first = Seq(entries[0].position.seq.0 - 1);
+                Some(self.ship(before_first, entries))
             }
-            // The disk has none of them.
-            Read::Idle | Read::Done(_) => return self.next_from_memory(floor.seq, state),
-        };
-        None
+            // The disk has none of the older entries, so the shipping skips to those in memory.
+            Read::Idle | Read::Done(_) => self.next_from_memory(floor.seq, state),
+        }
     }
 
+    /// The next page from the log in memory, or [`Part::Begin`] once all entries up to the pinned one are
+    /// shipped.
     fn next_from_memory(&mut self, after: Seq, state: &ReplicaState) -> Option<Part> {
         let max_bytes = self.page_bytes();
-        let (at, begin) = self.pinned.get_or_insert_with(|| (state.committed().seq, Part::begin(state)));
-        if self.shipped == Some(*at) {
+        let (pinned, begin) = self.pinned.get_or_insert_with(|| (state.committed().seq, Part::begin(state)));
+        if self.shipped == Some(*pinned) {
             return Some(begin.clone());
         }
+
         let mut entries = Vec::new();
         let mut bytes = 0;
         for entry in state.log.after_seq(after)? {
-            if bytes >= max_bytes || entry.position.seq > *at {
+            if bytes >= max_bytes || entry.position.seq > *pinned {
                 break;
             }
             bytes += entry.payload();
@@ -94,12 +118,14 @@ impl Shipper {
         Some(self.ship(after, entries))
     }
 
+    /// Makes a part of the entries that follow `after`, and counts them as shipped.
     fn ship(&mut self, after: Seq, entries: Vec<Arc<Entry>>) -> Part {
         self.shipped = Some(Seq(after.0 + entries.len() as u64));
         Part::Shipped { after, entries }
     }
 
-    /// Whether it races against new writes. Then it does not give way to them, or it might never end.
+    /// Whether it has reached the entries that were written since it began. It then races against new writes,
+    /// and must not give way to them, or it might never end.
     pub(super) fn is_catching_up(&self) -> bool {
         self.shipped > Some(self.goal)
     }
@@ -108,7 +134,7 @@ impl Shipper {
         if self.is_catching_up() { CATCH_UP_BYTES } else { PART_BYTES }
     }
 
-    /// The read that is to begin now.
+    /// The page that has to be read from disk now. Each page is returned once.
     pub(super) fn take_wanted(&mut self) -> Option<LogRange> {
         let Read::Wanted(range) = self.read else { return None };
         self.read = Read::UnderWay;
@@ -122,34 +148,43 @@ impl Shipper {
         }
     }
 
-    /// The log in memory must be retained after this entry.
+    /// The entry after which the log in memory must be retained, once the shipping reads from there.
     pub(super) fn needs_after(&self) -> Option<Seq> {
-        self.pinned.as_ref().and(self.shipped)
+        if self.pinned.is_some() { self.shipped } else { None }
     }
 }
 
-/// The learner's side: the last page that it has logged.
+/// The learner's side. It holds the fill and the part number of the last page that was logged.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shipment(Option<(Epoch, u32)>);
 
 impl Shipment {
-    /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, starts a new
-    /// log. False if the page is malformed.
+    /// Logs the entries after `after`, which have come as the part `number` of a fill. A duplicate is
+    /// ignored. Returns false if the page is malformed.
     pub(crate) fn take(
         &mut self,
-        (fill, number): (Epoch, u32),
-        (after, entries): (Seq, Vec<Arc<Entry>>),
+        fill: Epoch,
+        number: u32,
+        after: Seq,
+        entries: Vec<Arc<Entry>>,
         configuration: &Configuration,
         state: &mut ReplicaState,
     ) -> bool {
         if !is_unbroken(after, &entries) {
             return false;
         }
-        if self.0 >= Some((fill, number)) {
+        let is_duplicate = self.0.is_some_and(|last_page| last_page >= (fill, number));
+        if is_duplicate {
             return true;
         }
-        let is_same_fill = self.0.replace((fill, number)).is_some_and(|(before, _)| before == fill);
+
+        let is_same_fill = self.0.is_some_and(|(last_fill, _)| last_fill == fill);
+        self.0 = Some((fill, number));
+
+        // The first page of a fill starts a new log, and so does a page after a gap.
         if !is_same_fill || state.persistence.shipped() != Some(after) {
+            // A log is whole if it reproduces the rows without a snapshot: it begins with the first entry of
+            // a generation that began empty.
             let start = configuration.first_position();
             let is_whole = after == start.seq && configuration.start.inherited.is_none();
             state.persistence.begin_shipment(is_whole.then_some(start), after);
@@ -183,9 +218,11 @@ mod tests {
             }
             disk.clone()
         };
+
         write(&mut bench, 100);
         let state = &mut bench.core.state;
         state.persistence = Persistence::new(Mode::Logging, JoinId(1), state.end().seq);
+
         let mut shipper = Shipper::new(state);
         let mut shipped = 0;
         for _ in 0..20 {

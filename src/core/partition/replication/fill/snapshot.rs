@@ -1,15 +1,20 @@
-//! Takes snapshots, which are the parts of a fill as of one moment, and saves them to the replica's disk.
+//! Takes snapshots of a replica, and saves them to its disk.
+//!
+//! A snapshot consists of the same parts as a *fill*, the copy that a primary sends to a new replica (a
+//! learner), but all of them are taken at one moment. This file also decides what a learner has to write when
+//! its fill is complete, so that its disk can reproduce its state (protocol rule 38).
 
 use std::sync::Arc;
 
 use super::send::Sender;
 use crate::partition::replica::{persistence::Mode, snapshot::Snapshot, state::ReplicaState};
 
-/// The most of the retained log that goes into a new log on disk. Its long rows are copied at once, and count
-/// against no limit.
+/// The most bytes of the retained log that are rewritten into a new log on disk. Packing them copies their
+/// long rows all at once, and those copies count against no memory limit.
 const MAX_REWRITTEN_BYTES: usize = 16 << 20;
 
 impl Snapshot {
+    /// A snapshot of the committed state, with the uncommitted entries after it.
     pub(crate) fn of(state: &ReplicaState) -> Self {
         Snapshot {
             parts: Sender::all_parts(state),
@@ -20,33 +25,48 @@ impl Snapshot {
 }
 
 impl ReplicaState {
-    /// Saves the state of a complete learner to disk.
+    /// Finishes the fill of a learner, and queues the writes that make its state durable.
+    ///
+    /// If the retained log has come with the copy, it duplicates long rows of the store, which are now shared
+    /// again.
     pub(crate) fn save(&mut self) {
         match self.persistence.mode {
             Mode::Volatile => self.log.share_rows(&self.store),
+            // The disk has no log that leads to this state.
             Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
                 self.log.share_rows(&self.store);
                 self.replace_on_disk(Mode::Logging);
             }
+            // The disk has the primary's older log, and all entries since.
             Mode::Copying { is_whole } => {
                 self.persistence.mode = Mode::Logging;
-                // A whole log gives the state by itself, as on the primary. A snapshot would take the same
-                // space again.
+                // A whole log reproduces the state by itself, as on the primary. A snapshot would take the
+                // same space again.
                 if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
             }
+            // The learner has only caught up, and has logged every entry on the way.
             Mode::Logging | Mode::Inheriting => self.persistence.sync(),
         }
     }
 
+    /// Replaces the partition's files by a snapshot and a new log, and continues in `mode`.
     pub(crate) fn replace_on_disk(&mut self, mode: Mode) {
         let snapshot = Snapshot::of(self);
         let committed = self.committed().seq;
+
+        // Recovery needs only the snapshot. The newest committed entries are rewritten for subscribers and
+        // learners.
+        let mut newest_first = Vec::new();
         let mut bytes = 0;
-        let newest = self.log.upto(committed).rev().take_while(|entry| {
+        for entry in self.log.upto(committed).rev() {
             bytes += entry.payload();
-            bytes <= MAX_REWRITTEN_BYTES
-        });
-        let entries = newest.collect::<Vec<_>>().into_iter().rev().chain(snapshot.tail.clone());
+            if bytes > MAX_REWRITTEN_BYTES {
+                break;
+            }
+            newest_first.push(entry);
+        }
+
+        let entries = newest_first.into_iter().rev().chain(snapshot.tail.clone());
         self.persistence.replace(entries, snapshot, committed, mode);
     }
 }

@@ -103,7 +103,8 @@ fn a_first_attempt_that_commits_after_all_replaces_its_retry() {
     let delivery = map.append("a1");
     let mut retry = Payments::void_read("a1", &[]);
     let event = retry.announcement.as_mut().unwrap();
-    (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
+    event.tenure = Epoch(9);
+    event.earliest.epoch = Epoch(9);
     assert_eq!(map.answer_to(*retry), Some(0));
     map.receive(delivery);
     assert_eq!(map.counted(), Some(1));
@@ -119,7 +120,8 @@ fn a_retry_that_arrives_after_a_third_primary_has_delivered_the_first_attempt_is
     map.receive(vec![Exchange::Deliver(delivery)]);
     let mut retry = Payments::void_read("a1", &[]);
     let event = retry.announcement.as_mut().unwrap();
-    (event.tenure, event.earliest.epoch) = (Epoch(9), Epoch(9));
+    event.tenure = Epoch(9);
+    event.earliest.epoch = Epoch(9);
     assert_eq!((map.answer_to(*retry.clone()), map.counted()), (None, Some(1)));
 
     // The target steps down and is promoted again, which drops its soft state.

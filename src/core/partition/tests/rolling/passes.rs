@@ -111,7 +111,8 @@ impl Payments {
         });
         let any = Recorder::with_any_job(&self.bench, "payments").1;
         let mut job = Job::clone(&any.job);
-        (job.task, job.stage) = (task, stage);
+        job.task = task;
+        job.stage = stage;
         let pass = Pass { host: host.clone(), job: Arc::new(job), budget: 32 << 10, ..any };
         let mut running = Running { host, future: Box::pin(pass.run(vec![PartitionId(0)])), end: None };
         running.advance();

@@ -1,4 +1,9 @@
 //! The end of a client's request: its entry records the answer for retries (protocol rules 11 and 85).
+//!
+//! A client that loses its connection cannot know whether its write took effect, and sends it again under the
+//! same request id. The answer is therefore replicated in the same log entry as the changes, so that any
+//! later primary can repeat it instead of executing the request twice. Final refusals are recorded too. A
+//! refusal that the client will retry is not, or the retry could never succeed.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Error;
@@ -14,11 +19,17 @@ use crate::partition::{
 };
 
 impl WritePath<'_> {
-    /// Detaches a write that has overtaken its predecessor (rule 58) from its key, so that the refusal is not
-    /// recorded: the write is sent again under the same key. Its retries belong to other chains, and are told
-    /// to try again.
+    /// Removes the idempotency key from a write that is refused because it has overtaken its predecessor
+    /// (rule 58).
+    ///
+    /// The client sends the write again under the same key, so the refusal must not be recorded. The retries
+    /// that wait for this attempt have other predecessors, and are told to try again.
     pub(crate) fn detach_idempotency_key(&mut self, op: &mut Operation, effects: &mut Vec<Effect>) {
-        let Some(id) = op.request.id.take_if(|id| id.session.is_keyed()) else { return };
+        if !op.request.is_keyed() {
+            return;
+        }
+        let Some(id) = op.request.id.take() else { return };
+
         self.log.state.sessions.release(id);
         for origin in op.retries.drain(..) {
             let error = Error::unavailable("an earlier attempt of the write was refused").hint("retry");
@@ -26,7 +37,8 @@ impl WritePath<'_> {
         }
     }
 
-    /// Appends the changes of a client's request, with its replies.
+    /// Appends the changes of a client's request with its answer. The replies are sent when that entry
+    /// commits.
     pub(crate) fn complete_request(
         &mut self,
         op: &mut Operation,
@@ -34,41 +46,55 @@ impl WritePath<'_> {
         effects: &mut Vec<Effect>,
     ) {
         let Completion { mut answer, changes, delivery_wait_us, .. } = completion;
-        if let (Some(output), Ok(outcome)) = (op.output.take(), &mut answer) {
+        if let Some(output) = op.output.take()
+            && let Ok(outcome) = &mut answer
+        {
             outcome.value = output.value;
         }
+
+        // Later rows of the request's batch must not wait for the ranks that it has left unused.
         skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
-        let cost = Cost::of(&op.request);
+
+        // A missed deadline is final for a session, which gives the request up. A client with an idempotency
+        // key retries even that.
+        let is_keyed = op.request.is_keyed();
+        let is_retried =
+            answer.as_ref().is_err_and(|error| !error.is_final() || (is_keyed && error.is_transient()));
+
         let Request { origin, id, acknowledged_below, fingerprint, .. } = *op.request;
-        // A session gives a request up at its deadline. The client of a key retries it.
-        let is_retried = |error: &Error| !error.is_final() || (op.request.is_keyed() && error.is_transient());
-        let recorded = match id {
-            Some(id) if answer.as_ref().is_err_and(|error| is_retried(error)) => {
+        let answered = match id {
+            None => None,
+            Some(id) if is_retried => {
                 self.log.state.sessions.release(id);
                 None
             }
-            id => id,
+            Some(id) => {
+                // The answer under an idempotency key is dropped together with its map.
+                let map = is_keyed.then_some(op.request.map);
+                Some(Answered { id, acknowledged_below, fingerprint, map, answer: answer.clone() })
+            }
         };
-        let map = op.request.is_keyed().then_some(op.request.map);
-        let answered =
-            recorded.map(|id| Answered { id, acknowledged_below, fingerprint, map, answer: answer.clone() });
+
         let mut replies: SmallVec<[PendingReply; 1]> = SmallVec::new();
         for &retry in &op.retries {
             replies.push(PendingReply::Client(retry, answer.clone()));
         }
         replies.push(PendingReply::Client(origin, answer));
         if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], PendingReply::Client(_, Err(_))) {
-            replies.drain(..).for_each(|reply| reply.send(effects));
+            for reply in replies.drain(..) {
+                reply.send(effects);
+            }
         }
+
         if answered.is_none() && changes.is_empty() {
-            // The answer may rest on uncommitted entries, and must not reveal them before they commit (rule
-            // 7).
+            // There is nothing to append. But the answer may rest on uncommitted entries: a conflict, for
+            // example, must not reveal a write that a failover could still drop (rule 7).
             for reply in replies {
                 self.log.head.pending.reply_after_all(reply, effects);
             }
         } else {
-            self.log
-                .append(NewEntry { answered, changes, replies, cost: Some(cost), delivery_wait_us }, effects);
+            let cost = Some(Cost::of(&op.request));
+            self.log.append(NewEntry { answered, changes, replies, cost, delivery_wait_us }, effects);
         }
     }
 }

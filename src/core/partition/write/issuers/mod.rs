@@ -1,9 +1,12 @@
 //! The end of an operation, for each [`Issuer`](super::policy::Issuer): a `client`, a `source` or an `update`
 //! job.
 //!
-//! Each appends the operation's changes together with its own record of progress. The running batches of
-//! sources and jobs are kept here too, because the stages read them. `sweep` and `record_counts` are parts of
-//! a source's batch. New operations are admitted by the [`producers`](crate::partition::producers).
+//! Each appends the operation's changes together with its own record of progress: the client's answer, the
+//! source's watermark or the job's position. So no failover can keep the changes and lose that record.
+//!
+//! The running batches of sources and jobs are kept here too, because the stages read them. `sweep` and
+//! `record_counts` are parts of a source's batch. New operations are admitted by the
+//! [`producers`](crate::partition::producers).
 
 mod client;
 mod record_counts;

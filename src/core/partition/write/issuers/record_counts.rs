@@ -1,4 +1,9 @@
-//! Counts the records whose effects the status of their source reports.
+//! Counts what the records of a source's batch have done, for the status of that source.
+//!
+//! Many records have no visible effect: a delete that finds no row, an update of an event that has expired, a
+//! change that is delivered twice. None of these is an error, but users need to see them. Each record is
+//! counted just before it is appended, and the [`RecordCounts`] travel back to the source in the reply to its
+//! batch.
 
 use embergrid_base::row::RowRef;
 
@@ -24,19 +29,24 @@ impl RecordCounts {
         map: &MapView,
         log: &LogWriter<'_>,
     ) {
+        // A snapshot of a table may bring a label that is true, but has no time. The first such label is
+        // reported.
         if record.snapshot.is_some() && self.undated_label.is_none() {
-            let written = changes.first().and_then(Change::row).filter(|(table, ..)| *table == map.map.id);
-            let row = match written {
-                Some((_, _, new)) => new.cloned(),
-                None => log.latest_by_key(map.map.id, record.key.packed()),
+            let row = match changes.first().and_then(Change::row) {
+                Some((table, _, new)) if table == map.map.id => new.cloned(),
+                _ => log.latest_by_key(map.map.id, record.key.packed()),
             };
             self.undated_label = row.and_then(|row| undated_label(&row, map));
         }
 
         let creates_row = matches!(changes.first(), Some(Change::Put { old: None, .. }));
         if creates_row {
-            if let RecordOp::Replace(replacement) = &record.op {
-                self.untraced += u32::from(replacement.may_have_moved);
+            // An upstream update that creates a row may have changed its key, and left the row under the old
+            // key behind.
+            if let RecordOp::Replace(replacement) = &record.op
+                && replacement.may_have_moved
+            {
+                self.untraced += 1;
             }
             return;
         }
@@ -50,7 +60,9 @@ impl RecordCounts {
 
     /// Counts a record that has found its row.
     fn note_match(&mut self, record: &SourceRecord, rules: &SourceRules, stored: &Record, map: &MapView) {
-        self.redelivered += u32::from(is_redelivered(record, rules, stored, map));
+        if is_redelivered(record, rules, stored, map) {
+            self.redelivered += 1;
+        }
 
         match &record.op {
             RecordOp::Keep => self.markers += 1,
@@ -58,8 +70,13 @@ impl RecordCounts {
             RecordOp::Replace(new) if new.kind == ReplacementKind::Update && map.map.is_event_map() => {
                 self.replacements += 1;
             }
-            op if let (Some(row), Some(plan)) = (op.event_row(), &map.rolling) => {
-                self.overwrites += u32::from(plan.time_in(row) != plan.time_in(stored.value()));
+            // A put with another event time is likely another event under the same key, which no window
+            // counts.
+            op if let Some(row) = op.event_row()
+                && let Some(plan) = &map.rolling
+                && plan.time_in(row) != plan.time_in(stored.value()) =>
+            {
+                self.overwrites += 1;
             }
             _ => {}
         }
@@ -68,6 +85,8 @@ impl RecordCounts {
     /// Counts a record that has found no row, and has created none.
     fn note_miss(&mut self, record: &SourceRecord, map: &MapView) {
         match &record.op {
+            // Markers do not count as records of the source. They stand for a record that `where` has
+            // dropped, or only serve a resync.
             _ if record.is_filtered => self.markers += 1,
             RecordOp::Keep => self.markers += 1,
             RecordOp::Remove => {
@@ -84,8 +103,8 @@ impl RecordCounts {
     }
 }
 
-/// The column of a label that is true without a time. None also in a map without event times, where no window
-/// could count it.
+/// The column of a label that is true without a time, if the row has one. Always `None` in a map without
+/// event times, where no window could count the label.
 fn undated_label(record: &Record, map: &MapView) -> Option<u16> {
     let row = RowRef::trusted(&map.rolling.as_ref()?.schema, record.value()).ok()?;
     let mut labels = map.enricher.as_ref()?.labels.iter().filter_map(|label| label.dated);

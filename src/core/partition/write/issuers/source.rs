@@ -1,8 +1,16 @@
-//! The running batches of sources, and the end of each record: its entry also raises the watermark of its
-//! split (protocol rules 69 to 71).
+//! The running batches of sources, and the end of each of their records (protocol rules 69 to 71).
 //!
-//! The records of a batch are scored in parallel. Those that are parked stand in a line, so that they are
-//! appended in the order of their admission.
+//! A source connector reads *splits*: ordered sequences of records, such as the partitions of a topic. For
+//! each split, a partition keeps a *watermark*, the offset of the last record that it has applied, and skips
+//! the records up to it. The entry that writes a record's row also raises the watermark, so each record is
+//! applied exactly once.
+//!
+//! That works only if the records are appended in order and without gaps. But the records of a batch are
+//! scored in parallel. So those that are parked stand in a *line*, and are appended in the order of their
+//! admission. The first record that is refused stops the batch, and all behind it in the line fail too.
+//!
+//! The [producer](crate::partition::producers) of sources begins and ends the batches, and admits their
+//! records.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -38,30 +46,33 @@ use crate::{
 /// The batches of a primary.
 #[derive(Debug, Default)]
 pub(crate) struct Ingestion {
-    /// The batches that run. No two share a split or an origin.
+    /// The batches that run. No two share a split or a reply address.
     pub(crate) running: Vec<Run>,
+    /// The batches that wait until they may run, with their reply addresses.
     pub(crate) queued: VecDeque<(Origin, SourceBatch)>,
     /// Whether a record or a batch has ended, which may unblock another batch.
     pub(crate) has_progressed: bool,
-    /// The unfinished sweeps, which outlive their batches.
+    /// The unfinished sweeps of resyncs, which outlive their batches.
     pub(crate) sweeps: BTreeMap<SplitId, Sweep>,
 }
 
 /// A batch in progress.
 #[derive(Debug)]
 pub(crate) struct Run {
+    /// The reply address. The operations of its records carry it too, and find their batch by it.
     pub(crate) origin: Origin,
     pub(crate) batch: SourceBatch,
     pub(crate) map: MapId,
     pub(crate) rules: Arc<SourceRules>,
+    /// Whether any record has ranks, which order its context reads among those of other records (rule 93).
     pub(crate) has_turns: bool,
     /// The watermark of each range before the batch.
     pub(crate) watermarks: SmallVec<[Offset; 4]>,
     /// The index of the next record to admit.
     pub(crate) next: u32,
-    /// The records that are admitted and not yet appended, in order.
+    /// The line: the records that are admitted and not yet appended, in order.
     pub(crate) waiting: VecDeque<OpId>,
-    /// The next record cannot wait in line, and is admitted when all before it are appended.
+    /// Whether the next record cannot wait in line, and is admitted only when all before it are appended.
     pub(crate) is_postponed: bool,
     /// The reason why the batch ends before its record `next`.
     pub(crate) stop: Option<Stop>,
@@ -70,10 +81,12 @@ pub(crate) struct Run {
     pub(crate) counts: RecordCounts,
 }
 
+/// The reason why a batch ends early.
 #[derive(Debug)]
 pub(crate) enum Stop {
+    /// The next record was refused, or the partition can take no records now.
     Failed(Error),
-    /// A sweep has taken its step, and goes on when its record is sent again.
+    /// A sweep has taken one bounded step, and goes on when its record is sent again.
     Yielded,
 }
 
@@ -87,8 +100,8 @@ impl Ingestion {
         self.running.iter().flat_map(|run| run.waiting.iter().copied())
     }
 
-    /// Drops the sweeps of the splits that take no batches any more, and gives running batches the rules for
-    /// the new schemas.
+    /// Adapts to a new catalog version: gives running batches the rules for the new schemas, and drops the
+    /// sweeps of the splits that take no batches any more.
     pub(crate) fn cut_over(&mut self, view: &View) {
         for run in &mut self.running {
             if let Some(split) = run.batch.splits(view).flatten().next() {
@@ -105,11 +118,14 @@ impl Ingestion {
         (&run.batch.records[index as usize], &run.rules)
     }
 
-    /// Refuses a retried record whose key has changed since its letter was judged (rule 100).
+    /// Refuses the retry of a dead letter (a record that the source had given up) if its row has changed
+    /// since the retry was judged safe (rule 100). Such a record is alone in its batch.
     #[inline]
     pub(crate) fn check_guard(&self, op: &Operation, log: &LogWriter<'_>) -> Result<()> {
         let Issuer::Source(0) = op.issuer else { return Ok(()) };
-        let Some(guard) = &self.record(op, 0).0.guard else { return Ok(()) };
+        let (record, _) = self.record(op, 0);
+        let Some(guard) = &record.guard else { return Ok(()) };
+
         let stored = log.latest_by_key(op.request.map, op.request.key.packed());
         if stored.as_ref().map(Record::row_version) == guard.expected || Mutant::IgnoresRetryGuard.is_on() {
             return Ok(());
@@ -117,6 +133,7 @@ impl Ingestion {
         Err(Error::conflict("the row has changed during the retry").hint("retry again"))
     }
 
+    /// The batch to which the operation of a record belongs.
     fn run_of(&mut self, record: &Operation) -> &mut Run {
         let run = self.running.iter_mut().find(|run| run.origin == record.request.origin);
         run.expect("a batch outlives its records")
@@ -125,18 +142,25 @@ impl Ingestion {
     /// Whether no earlier record of its batch is parked.
     pub(crate) fn is_next(&self, record: &Operation) -> bool {
         let run = self.running.iter().find(|run| run.origin == record.request.origin);
-        run.and_then(|run| run.waiting.front()).is_none_or(|first| Some(*first) == record.id)
-            || Mutant::AppendsAsScored.is_on()
+        match run.and_then(|run| run.waiting.front()) {
+            Some(first) => record.id == Some(*first) || Mutant::AppendsAsScored.is_on(),
+            None => true,
+        }
     }
 
-    /// Takes back the admission of a new record that cannot wait in line, if earlier ones are parked. It has
-    /// changed nothing, and is admitted again when they are appended.
+    /// Takes back the admission of a new record if earlier ones are parked, and returns whether it did.
+    ///
+    /// This is for a record that cannot wait in line: its key is locked, or it is complete without a wait and
+    /// would overtake the others. It has changed nothing yet, and is admitted again when they are appended.
     pub(crate) fn postpone_if_behind(&mut self, record: &Operation) -> bool {
         let run = self.run_of(record);
-        if record.id.is_some() || run.waiting.is_empty() {
+        let is_in_line = record.id.is_some();
+        if is_in_line || run.waiting.is_empty() {
             return false;
         }
-        (run.next, run.is_postponed) = (run.next - 1, true);
+
+        run.next -= 1;
+        run.is_postponed = true;
         true
     }
 
@@ -145,7 +169,7 @@ impl Ingestion {
         self.run_of(record).waiting.push_back(id);
     }
 
-    /// The origins of all batches that have no reply yet.
+    /// The reply addresses of all batches that have no reply yet.
     pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
         self.running.iter().map(|run| run.origin).chain(self.queued.iter().map(|(origin, _)| *origin))
     }
@@ -173,54 +197,92 @@ impl WritePath<'_> {
         if self.table.ingestion.postpone_if_behind(op) {
             return;
         }
+
         let Completion { answer, changes, is_late, differing_column, .. } = completion;
         self.table.ingestion.has_progressed = true;
         let run = self.table.ingestion.run_of(op);
         let successor = op.id.and_then(|id| run.leave(id));
         let record = &run.batch.records[index as usize];
+
+        // A sweep starts one operation for each row that it removes. Only its end raises the watermark. A
+        // removal fails only if its map was dropped, so the answer does not matter.
         if matches!(record.op, RecordOp::Sweep) {
-            // A removal fails only if its map was dropped.
             if !changes.is_empty() {
                 self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
             }
             return;
         }
-        run.too_late |= matches!((&record.op, &answer), (RecordOp::Put(_) | RecordOp::Replace(_), Ok(outcome)) if outcome.too_late);
+
+        let writes_row = matches!(record.op, RecordOp::Put(_) | RecordOp::Replace(_));
+        if writes_row && answer.as_ref().is_ok_and(|outcome| outcome.too_late) {
+            run.too_late = true;
+        }
+
         let refusal = match answer {
+            // An update without a row is refused, so that it is kept as a dead letter instead of being lost.
             Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => {
                 Some(Error::not_found("there is no row to update").hint(
                     "the record may have come before its row: `embergrid connector retry` sends it again",
                 ))
             }
-            answer => answer.err().map(|error| *error),
+            Ok(_) => None,
+            Err(error) => Some(*error),
         };
-        let Some(error) = refusal.filter(|_| !Mutant::GoesOnAfterRefusal.is_on()) else {
-            if let Some(map) = self.view.maps.get(&run.map) {
-                run.counts.note(record, &run.rules, &changes, map, &self.log);
-            }
-            run.counts.late += u32::from(is_late);
+        if let Some(error) = refusal
+            && !Mutant::GoesOnAfterRefusal.is_on()
+        {
+            return self.stop_batch(op, index, successor, error, effects);
+        }
 
-            // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is
-            // nothing to report.
-            if let Some(column) = differing_column
-                && record.op != RecordOp::Remove
-            {
-                run.counts.differing += 1;
-                run.counts.differing_column = u16::try_from(column).ok();
-            }
-            return append_record(&mut self.log, record, changes, effects);
-        };
-        // The origin still has the row of a dead letter (rule 98).
+        if let Some(map) = self.view.maps.get(&run.map) {
+            run.counts.note(record, &run.rules, &changes, map, &self.log);
+        }
+        if is_late {
+            run.counts.late += 1;
+        }
+        // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is
+        // nothing to report.
+        if let Some(column) = differing_column
+            && record.op != RecordOp::Remove
+        {
+            run.counts.differing += 1;
+            run.counts.differing_column = u16::try_from(column).ok();
+        }
+
+        append_record(&mut self.log, record, changes, effects);
+    }
+
+    /// Stops a batch before its record `index`, which has failed. `successor` is the record behind it in the
+    /// line.
+    fn stop_batch(
+        &mut self,
+        op: &Operation,
+        index: u32,
+        successor: Option<OpId>,
+        error: Error,
+        effects: &mut Vec<Effect>,
+    ) {
+        let run = self.table.ingestion.run_of(op);
+        let record = &run.batch.records[index as usize];
+
+        // The record becomes a dead letter, but the upstream table still has its row. So the stored row gets
+        // the new source tag, or a resync would sweep it away (rule 98).
         if is_refusal(&error)
-            && let Some(mark) = run.rules.mark(record.split).filter(|_| !Mutant::SweepsRefusedRows.is_on())
+            && let Some(mark) = run.rules.mark(record.split)
+            && !Mutant::SweepsRefusedRows.is_on()
             && let Some(kept) = keep_row(run.map, self.log.latest_by_key(run.map, record.key.packed()), mark)
         {
             self.log.append(NewEntry::of(kept), effects);
         }
+
+        // The batch ends at the first record that fails, and not at those that fail because of it.
         if index < run.next {
-            (run.next, run.stop) = (index, Some(Stop::Failed(error.clone())));
+            run.next = index;
+            run.stop = Some(Stop::Failed(error.clone()));
         }
-        // The later records fail in turn. None of them is an event.
+
+        // The later records fail one after the other. None of them is an admitted event, because no event is
+        // admitted behind a record that may still be refused.
         if let Some(successor) = successor {
             self.table.wake_next(successor, Wake::Failed(Box::new(error)));
         }

@@ -1,7 +1,13 @@
 //! Mark and sweep: finds the rows that a resync has not put again (protocol rule 98).
 //!
-//! Each attempt of the sweep's record takes one bounded step, and its reply waits for the commit of that
-//! step. The scan is soft state: a new primary begins it again, and finds the rows that are left.
+//! In a *resync*, a source reads its whole table again, through a new split (a stream of records). Every row
+//! that it puts gets a *source tag* that names the source and that split. A row that still has the tag of an
+//! older split in the end is *stale*: it was deleted from the table, and the source has missed that. So the
+//! last record of a resync makes each partition scan its rows, and remove the stale ones.
+//!
+//! A long scan would block the partition. So each attempt of that record takes one bounded step, and its
+//! reply waits for the commit of that step. The source sends it again until the scan has ended. The scan is
+//! soft state: a new primary begins it again, and finds the rows that are left.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId, Seq};
@@ -13,19 +19,22 @@ use crate::{
 
 /// The work at which a step ends, in rows scanned. A shard is always scanned whole.
 const STEP_WORK: usize = 2_048;
-/// The work of a removal, and the bytes of its row that add one to it.
+/// The work of a removal, in the same unit.
 const REMOVAL_WORK: usize = 16;
+/// A removal costs one more unit of work for so many bytes of its row.
 const BYTES_PER_WORK: usize = 256;
 
 /// A scan for stale rows, shard by shard.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     map: MapId,
+    /// The source tag of the resync's own split.
     mark: SourceMark,
-    /// The last entry that may have put a row of an older split. The store has that row only after the
-    /// commit.
+    /// The last entry that may have put a row of an older split. The scan reads the store, which has that row
+    /// only after the commit, so it waits until then.
     barrier: Seq,
     next_shard: usize,
+    /// The stale rows of the last scanned shard that are yet to be removed.
     candidates: Vec<Record>,
     /// The work of the present step.
     work: usize,
@@ -35,8 +44,9 @@ pub(crate) struct Sweep {
 pub(crate) enum SweepAction {
     /// This row is removed, if it is still stale under the lock of its key.
     Remove(Key),
-    /// The step ends.
+    /// The step ends, but the scan does not.
     Yield,
+    /// All shards are scanned.
     Finish,
 }
 
@@ -46,32 +56,45 @@ impl Sweep {
         Sweep { map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
     }
 
+    /// Scans until it finds a stale row, or until the step or the scan ends.
     pub(crate) fn next_action(&mut self, log: &LogWriter<'_>) -> SweepAction {
         while self.work < STEP_WORK && self.barrier <= log.state.committed().seq {
             if let Some(row) = self.candidates.pop() {
                 self.work += REMOVAL_WORK + row.size() / BYTES_PER_WORK;
                 return SweepAction::Remove(Key::from_packed(row.key()).expect("a stored key is valid"));
             }
+
             let Some(mut rows) = log.state.store.shard(self.map, self.next_shard) else {
                 return SweepAction::Finish;
             };
             self.work += rows.len();
             rows.retain(|row| is_stale(row, self.mark));
-            (self.candidates, self.next_shard) = (rows, self.next_shard + 1);
+            self.candidates = rows;
+            self.next_shard += 1;
         }
+
         self.work = 0;
         SweepAction::Yield
     }
 }
 
-/// Whether the source of `mark` has put a row through an older split.
+/// Whether the source of this tag has put a row through an older split. The rows of other writers are never
+/// stale.
 pub(crate) fn is_stale(row: &Record, mark: SourceMark) -> bool {
-    row.source_mark().map_or(Mutant::SweepsUnmarkedRows.is_on(), |own| own.precedes(mark))
+    match row.source_mark() {
+        Some(own) => own.precedes(mark),
+        None => Mutant::SweepsUnmarkedRows.is_on(),
+    }
 }
 
-/// The change that saves a stale row from the sweep of `mark`.
+/// The change that saves a stale row from the sweep, by giving it this source tag and changing nothing else.
+/// `None` if there is no row, or it is not stale.
 pub(crate) fn keep_row(map: MapId, row: Option<Record>, mark: SourceMark) -> Option<Change> {
-    let old = row.filter(|row| is_stale(row, mark))?;
+    let old = row?;
+    if !is_stale(&old, mark) {
+        return None;
+    }
+
     let new = Record::new(&Parts { source_mark: Some(mark), ..old.parts() });
     Some(Change::Ttl { map, old, new })
 }

@@ -1,5 +1,12 @@
-//! The running batches of update jobs, and the end of each row: its entry also stores the position of its job
-//! (protocol rule 83).
+//! The running batches of update jobs, and the end of each of their rows (protocol rule 83).
+//!
+//! An update job applies an expression or a processor to all rows that satisfy a condition. An update such as
+//! `count = count + 1` must not run twice on a row, even if its batch is sent again after a failover. So the
+//! job visits the keys in a fixed order, and the entry that changes a row also stores its key as the job's
+//! *position*. Keys up to the position are skipped.
+//!
+//! The [producer](crate::partition::producers) of updates begins and ends the batches, and starts their rows
+//! one at a time.
 
 use std::collections::BTreeMap;
 
@@ -26,17 +33,22 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Updates(pub(crate) BTreeMap<JobId, Run>);
 
+/// A batch in progress.
 #[derive(Debug)]
 pub(crate) struct Run {
+    /// The reply address.
     pub(crate) origin: Origin,
+    /// The keys that are yet to be visited.
     pub(crate) keys: std::vec::IntoIter<Key>,
-    /// Ahead of the log by the rows that have not changed, which may safely be visited again.
+    /// The job's position. It is ahead of the one in the log by the rows that have not changed, which may
+    /// safely be visited again.
     pub(crate) position: JobPosition,
     pub(crate) state: RunState,
 }
 
 #[derive(Debug)]
 pub(crate) enum RunState {
+    /// The next row may start.
     Ready,
     /// A row waits for its lock, its processor, its context or its scores.
     Waiting,
@@ -53,36 +65,43 @@ impl Updates {
         self.0.contains_key(&job)
     }
 
-    /// The origins of all batches that have no reply yet.
+    /// The reply addresses of all batches that have no reply yet.
     pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
         self.0.values().map(|run| run.origin)
     }
 }
 
 impl Run {
-    /// Moves to a key on which the update has run, or has failed with this error.
+    /// Moves the position to a key on which the update has run, or has failed with this error.
     fn advance(&mut self, key: &Key, error: Option<&Error>) {
         self.position.last_key = Some(key.clone());
         self.position.tally.count(&mut self.position.refusal, key.packed(), error);
     }
 
-    /// The change that stores its position; none if the log has it already.
+    /// The change that stores its position, or `None` if the log has it already.
     pub(crate) fn raise(&self, job: JobId, log: &LogWriter<'_>) -> Option<Change> {
-        Some(Positions(log).raise(MapId::JOB_POSITIONS, job.0.into(), &self.position)?.0)
+        let (change, _) = Positions(log).raise(MapId::JOB_POSITIONS, job.0.into(), &self.position)?;
+        Some(change)
     }
 }
 
 impl WritePath<'_> {
-    /// Whether an operation belongs to a job whose condition no longer selects the row: it may have changed
-    /// since the job has read it.
+    /// Whether an operation belongs to a job whose condition no longer selects the row. The row may have
+    /// changed since the job has read it, so the condition is evaluated again under the lock of its key.
     #[inline]
     pub(crate) fn is_skipped_by_job(&self, op: &Operation, row: Option<&Record>) -> Result<bool> {
         let Issuer::Job(job) = op.issuer else { return Ok(false) };
-        // The error is not the row's fault. The next batch reports it.
+
+        // A plan that no longer fits its map is not this row's fault, and must not count as its refusal. As
+        // `unavailable`, the error stops the batch instead, and the next batch reports the real one.
         let plan =
             self.view.update_plan(job).map_err(|error| Error { class: Class::Unavailable, ..error })?;
-        let is_selected =
-            row.map_or(Ok(false), |row| plan.filter.evaluate(row, &StepBudget::for_row())?)?;
+        let is_selected = match row {
+            Some(row) => plan.filter.evaluate(row, &StepBudget::for_row())??,
+            None => false,
+        };
+
+        // A row whose processor has run already was selected before that.
         Ok(!is_selected && op.output.is_none())
     }
 
@@ -99,19 +118,31 @@ impl WritePath<'_> {
         let run = self.table.updates.0.get_mut(&job).expect("a batch outlives its rows");
         debug_assert!(matches!(run.state, RunState::Waiting), "a job has one row under way");
         run.state = RunState::Ready;
+
         match answer {
             Ok(outcome) if outcome.applied || op.output.is_some() => {
-                run.position.tally.uncounted += u64::from(!outcome.uncounted().is_empty());
+                if !outcome.uncounted().is_empty() {
+                    run.position.tally.uncounted += 1;
+                }
                 run.advance(&op.request.key, None);
             }
+            // The row is gone, or the condition no longer selects it.
             Ok(_) => {}
+            // The job counts a row that is refused, and goes on. Any other error would fail the later rows
+            // too.
             Err(error) if error.concerns_row() => run.advance(&op.request.key, Some(&error)),
             Err(error) => run.state = RunState::Stopped(error.within(format_args!("row {}", op.request.key))),
         }
-        if !changes.is_empty() {
-            changes.extend(run.raise(job, &self.log).filter(|_| !Mutant::StoresJobPositionLater.is_on()));
-            let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
-            self.log.append(entry, effects);
+
+        if changes.is_empty() {
+            return;
         }
+        if let Some(new_position) = run.raise(job, &self.log)
+            && !Mutant::StoresJobPositionLater.is_on()
+        {
+            changes.push(new_position);
+        }
+        let entry = NewEntry { changes, delivery_wait_us: DELIVERY_WAIT_US, ..NewEntry::default() };
+        self.log.append(entry, effects);
     }
 }
