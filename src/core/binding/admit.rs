@@ -1,4 +1,10 @@
-//! Validation of commands before they are proposed: all bindings must still compile afterwards.
+//! Admission control for changes of the catalog: all bindings must still compile afterwards.
+//!
+//! The catalog stores bindings, but cannot compile them. Without a further check it would accept a schema
+//! that lacks a column which a model reads, and the nodes could then not score that map. So [`admit`] applies
+//! each command to a copy of the catalog before it is proposed, and compiles the bindings of the copy.
+//!
+//! A binding has a *stable* revision, and may have a *candidate* that is tried beside it. Both must compile.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,14 +17,21 @@ use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
 /// it reads.
 pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
-    let compiled =
-        catalog.bindings_of(map.id).filter_map(|binding| compile_one(catalog, binding).transpose());
-    chain::in_stages(catalog, map, compiled.collect::<Result<_>>()?)
+    let mut bindings = Vec::new();
+    for binding in catalog.bindings_of(map.id) {
+        if let Some(compiled) = compile_one(catalog, binding)? {
+            bindings.push(compiled);
+        }
+    }
+    chain::sort_by_stage(catalog, map, bindings)
 }
 
+/// Compiles a binding for its map and model in `catalog`. Returns `None` if it has only rules and no model.
 pub(super) fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option<Arc<Compiled>>> {
     let map = catalog.map(&binding.spec.map)?;
-    catalog.model_of(binding)?.map(|model| compile(binding, map, model).map(Arc::new)).transpose()
+    let Some(model) = catalog.model_of(binding)? else { return Ok(None) };
+    let compiled = compile(binding, map, model)?;
+    Ok(Some(Arc::new(compiled)))
 }
 
 /// Validates a command with a dry run: returns the catalog after it, or the reason to refuse it.
@@ -28,29 +41,35 @@ pub(super) fn compile_one(catalog: &Catalog, binding: &Binding) -> Result<Option
 pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
     let mut after = catalog.clone();
     after.apply(command)?;
-    check_changed(catalog, &after)?;
+    check_changed_maps(catalog, &after)?;
+
+    // A candidate is checked in the catalog that its promotion would lead to.
     for stable in after.bindings() {
         let Some(candidate) = &stable.candidate else { continue };
-        check_changed(&after, &after.with_promoted(stable, &candidate.binding)).map_err(|error| Error {
+        let promoted = after.with_promoted(stable, &candidate.binding);
+        check_changed_maps(&after, &promoted).map_err(|error| Error {
             message: format!("{}, in its candidate", error.message).into(),
             ..error
         })?;
         TrafficSplit::compile(candidate, after.map(&stable.spec.map)?)?;
     }
+
+    // The remaining checks refuse changes that are valid, but have a cost that the user may have overlooked.
     if matches!(command, Command::Apply(set) if !set.force) {
         rollback::check_kept(catalog, &after)?;
     }
-    if needs_same_vectors(command) {
+    if must_not_mix_vectors(command) {
         vectors::check_unmixed(catalog, &after)?;
     }
-    if needs_room(command) {
+    if needs_space_in_revision_log(command) {
         catalog.check_room_for_revisions(&after)?;
     }
     Ok(after)
 }
 
-/// Whether a command can change the model version of a binding, and lacks `force`.
-fn needs_same_vectors(command: &Command) -> bool {
+/// Whether a command can change the model version of a binding, and lacks the `force` that allows two
+/// versions to fill the same vector column.
+fn must_not_mix_vectors(command: &Command) -> bool {
     match command {
         Command::Apply(set) => !set.force,
         Command::AddModel { force, .. } | Command::Rollout(RolloutCommand { force, .. }) => !force,
@@ -58,9 +77,9 @@ fn needs_same_vectors(command: &Command) -> bool {
     }
 }
 
-/// Whether a full revision log refuses the revisions of a command. A rollback is urgent, and cannot be
-/// repeated.
-fn needs_room(command: &Command) -> bool {
+/// Whether a command is refused if it adds a revision to a log that has reached its size limit. A rollback
+/// adds one too, but is exempt: it is urgent, and cannot be repeated.
+fn needs_space_in_revision_log(command: &Command) -> bool {
     match command {
         Command::Apply(set) => !set.force,
         Command::Rollout(RolloutCommand { change, .. }) => {
@@ -71,24 +90,30 @@ fn needs_room(command: &Command) -> bool {
     }
 }
 
-/// A copy of the catalog in which `source` is the stable revision of a binding. It fails as a shadow of it
-/// would.
+/// Returns a copy of the catalog in which `source` is the stable revision of the binding `name`. It fails if
+/// `source` would be refused as a candidate of that binding.
 pub fn preview(catalog: &Catalog, name: &str, source: &CandidateSource) -> Result<Catalog> {
     let stable = catalog.binding(name)?;
-    let after = catalog.with_promoted(stable, &catalog.clone().define_candidate(stable, source)?);
-    check_changed(catalog, &after).map(|()| after)
+    let candidate = catalog.clone().define_candidate(stable, source)?;
+    let after = catalog.with_promoted(stable, &candidate);
+    check_changed_maps(catalog, &after)?;
+    Ok(after)
 }
 
-/// Compiles the bindings of `after` that may not compile as in `catalog`. Features and conditions also depend
-/// on the other bindings of their map, whose scores they read.
-fn check_changed(catalog: &Catalog, after: &Catalog) -> Result<()> {
-    for name in BTreeSet::from_iter(after.bindings().map(|binding| &binding.spec.map)) {
+/// Compiles all bindings of each map whose definition or bindings differ between the two catalogs.
+///
+/// Compiling only the changed bindings would not be enough, because features and conditions read the scores
+/// of the map's other bindings.
+fn check_changed_maps(before: &Catalog, after: &Catalog) -> Result<()> {
+    let bound_maps: BTreeSet<_> = after.bindings().map(|binding| &binding.spec.map).collect();
+    for name in bound_maps {
         let map = after.map(name)?;
-        if catalog.map(name).is_ok_and(|before| before == map)
-            && catalog.bindings_of(map.id).eq(after.bindings_of(map.id))
-        {
+        let is_unchanged = before.map(name).is_ok_and(|old_map| old_map == map)
+            && before.bindings_of(map.id).eq(after.bindings_of(map.id));
+        if is_unchanged {
             continue;
         }
+
         compile_all(after, map)?;
         for binding in after.bindings_of(map.id) {
             Decider::compile(after, binding)?;

@@ -1,19 +1,22 @@
-//! Casts to a model's element types, as numpy's `astype` does them on x86-64.
+//! Casts the values of a row to the element types of a model's inputs.
+//!
+//! The casts follow numpy's `astype` on x86-64, so that a model gets the same numbers here as it does in
+//! Python. That differs from Rust's `as` for NaN and for floats that are out of an integer's range.
 
 use embergrid_base::row::Scalar;
 
 /// An element type of a model's inputs.
 pub(super) trait Element: Clone + Default {
-    /// The value for null and NaN; none if the type has no such value.
+    /// The element that stands for null and NaN, if the type has one.
     const NAN: Option<Self>;
 
-    /// Casts a value; none if it is null.
+    /// Casts a value. Returns `None` if it is null.
     fn cast(value: Scalar<'_>) -> Option<Self>;
 
     /// Casts an element of a vector column.
     fn from_f32(value: f32) -> Self;
 
-    /// The text that stands for null; none if the type is no text.
+    /// Converts the text that a model takes in place of null. Returns `None` unless the elements are texts.
     fn from_text(_text: &str) -> Option<Self> {
         None
     }
@@ -54,7 +57,7 @@ impl Element for i64 {
     }
 
     fn from_f32(value: f32) -> i64 {
-        // A number always casts.
+        // `as_i64` returns a value for every float, so the default is never used.
         Scalar::F32(value).as_i64().unwrap_or(i64::MIN)
     }
 }

@@ -1,4 +1,10 @@
-//! The compiler: resolves the names in a binding to positions.
+//! Compiles a binding: checks it against the schema of its map and the signature of its model, and resolves
+//! all names to positions.
+//!
+//! A model has *inputs*, which are tensors. Each input consists of named *features*, and each feature fills
+//! one element of the tensor's row, or several if it is a vector. The compiler finds the column or the
+//! expression that gives each feature its values, and the output element for each score column. A mistake in
+//! a binding is thus reported when it is applied, and scoring a row looks up no name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,21 +23,23 @@ use super::{
 
 /// Compiles a binding for its map and model.
 ///
-/// Errors: unknown names, with the nearest known one; features that do not add up to the width of an input;
-/// types that do not match.
+/// # Errors
+/// - A name is unknown. The error suggests the nearest known one.
+/// - The features do not add up to the width of an input.
+/// - The types do not match.
 pub fn compile(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
     compile_binding(binding, map, model, Purpose::Score)
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 
-/// Compiles a revision to explain the rows that it has scored. They keep their inputs, so it may read columns
-/// that have since been retired or made labels.
+/// Compiles a revision of a binding to explain the rows that it has scored. Those rows keep their inputs, so
+/// the revision may read columns that have since been retired from the schema or made labels.
 pub fn compile_to_explain(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
     compile_binding(binding, map, model, Purpose::Explain)
         .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 
-/// The use of a compiled binding. Only one that scores must suit the map's future writes.
+/// The use of a compiled binding. Only one that scores new rows must suit the map's future writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Score,
@@ -46,16 +54,19 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
     if purpose == Purpose::Score {
         check_on_deadline(spec, map)?;
     }
-    check_features(spec, model)?;
+
+    check_feature_names(spec, model)?;
     let inputs: Vec<InputPlan> = model
         .inputs
         .iter()
-        .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
+        .map(|input| plan_input(input, &spec.features, map.key_kind, schema))
         .collect::<Result<_>>()?;
     if purpose == Purpose::Score {
         check_inputs(&inputs, map, schema)?;
     }
-    let compiled = Compiled {
+
+    let former = binding.former.iter().filter_map(|former| Former::plan(former, map.key_kind, schema));
+    let mut compiled = Compiled {
         id: binding.id,
         revision: binding.revision,
         name: binding.name.as_str().into(),
@@ -68,38 +79,46 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
-        sequences: sequences(map, schema),
+        sequences: sequence_columns(map, schema),
         reads: reads::plan(binding, &inputs, schema),
-        former: binding
-            .former
-            .iter()
-            .filter_map(|former| Former::plan(former, map.key_kind, schema))
-            .collect(),
+        former: former.collect(),
         inputs,
         reasons: None,
     };
-    let reasons =
-        spec.reasons.as_ref().map(|spec| ReasonsPlan::compile(spec, binding, &compiled, map, schema, model));
-    Ok(Compiled { reasons: reasons.transpose().map_err(|error| error.within("[reasons]"))?, ..compiled })
+
+    // The reasons come last, because they refer to the compiled features and outputs.
+    if let Some(reasons) = &spec.reasons {
+        let plan = ReasonsPlan::compile(reasons, binding, &compiled, map, schema, model)
+            .map_err(|error| error.within("[reasons]"))?;
+        compiled.reasons = Some(plan);
+    }
+    Ok(compiled)
 }
 
+/// The score columns that the features read, in ascending order and without duplicates.
 fn score_inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
-    let read = inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns());
-    Vec::from_iter(BTreeSet::from_iter(read.filter(|at| schema.columns()[*at].is_score)))
+    let features = inputs.iter().flat_map(|input| &input.features);
+    let columns = features.flat_map(|feature| feature.source.columns());
+    let scores: BTreeSet<usize> = columns.filter(|column| schema.columns()[*column].is_score).collect();
+    scores.into_iter().collect()
 }
 
-fn sequences(map: &Map, schema: &Schema) -> Vec<usize> {
+/// The columns of the map's rolling features that hold a sequence: a vector with a value of each recent
+/// event.
+fn sequence_columns(map: &Map, schema: &Schema) -> Vec<usize> {
     let sequences = map.features().filter(|feature| feature.aggregate == Aggregate::Sequence);
     sequences.filter_map(|feature| schema.column(&feature.name)).collect()
 }
 
+/// Refuses a binding that would reject a write with a late score after the map's windows have already counted
+/// it.
 fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {
-    if map.features().next().is_some()
-        && spec.mode == Mode::Sync
-        && spec.on_deadline != OnDeadline::StoreUnscored
-    {
+    let has_windows = map.features().next().is_some();
+    let rejects_late_writes = spec.mode == Mode::Sync && spec.on_deadline != OnDeadline::StoreUnscored;
+    if has_windows && rejects_late_writes {
         return Err(Error::invalid(format!(
-            "the map `{}` has rolling features or context windows, which count a row at once, so it must be stored even if its score is late",
+            "the map `{}` has rolling features or context windows, which count a row at once, so it must \
+             be stored even if its score is late",
             map.name
         ))
         .hint("write `on_deadline = \"store_unscored\"` in the binding"));
@@ -107,38 +126,50 @@ fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {
     Ok(())
 }
 
+/// Checks each column that a feature reads with [`check_readable`].
 fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
     let active = map.active_columns();
     for feature in inputs.iter().flat_map(|input| &input.features) {
-        for at in feature.source.columns() {
-            check_readable(map, schema, &active, at)
+        for column in feature.source.columns() {
+            check_readable(map, schema, &active, column)
                 .map_err(|error| error.within(format_args!("feature `{}`", feature.name)))?;
         }
     }
     Ok(())
 }
 
-/// Refuses labels, which a binding would see only in training, and retired columns, which are null for ever.
+/// Refuses two kinds of columns that have no value when a new row is scored. A label becomes known only
+/// later, so a model would see it only in training. A retired column is one that the grid used to compute,
+/// and is null in all new rows.
+///
 /// `active` is [`Map::active_columns`].
-pub(super) fn check_readable(map: &Map, schema: &Schema, active: &BTreeSet<String>, at: usize) -> Result<()> {
-    map.enrichment.check_not_label(schema, at)?;
-    let Column { name, is_derived, .. } = &schema.columns()[at];
+pub(super) fn check_readable(
+    map: &Map,
+    schema: &Schema,
+    active: &BTreeSet<String>,
+    column: usize,
+) -> Result<()> {
+    map.enrichment.check_not_label(schema, column)?;
+
+    let Column { name, is_derived, .. } = &schema.columns()[column];
     if !is_derived || active.contains(name) {
         return Ok(());
     }
+
     let is_rolling = map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
     let what = if is_rolling { "rolling feature" } else { "column" };
     Err(Error::conflict(format!("it reads the {what} `{name}`, which the schema lacks"))
         .hint("keep the feature in the schema for as long as a binding reads it"))
 }
 
-/// Checks that all names under `[features]` are features of the model.
-fn check_features(spec: &BindingSpec, model: &ModelVersion) -> Result<()> {
+/// Checks that all names under the binding's `[features]` are features of the model.
+fn check_feature_names(spec: &BindingSpec, model: &ModelVersion) -> Result<()> {
     let known: BTreeSet<&str> =
         model.inputs.iter().flat_map(|input| &input.features).map(String::as_str).collect();
     let Some(stranger) = spec.features.keys().find(|name| !known.contains(name.as_str())) else {
         return Ok(());
     };
+
     let error = Error::invalid(format!("[features]: the model `{}` has no feature `{stranger}`", model.name));
     Err(match nearest(stranger, known) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
@@ -146,31 +177,39 @@ fn check_features(spec: &BindingSpec, model: &ModelVersion) -> Result<()> {
     })
 }
 
+/// Plans one input of a model. A feature is computed by its entry in `expressions`, or else read from the
+/// column of its name.
 pub(super) fn plan_input(
     input: &InputSignature,
     expressions: &BTreeMap<String, String>,
-    rows: (Option<KeyKind>, &Schema),
+    key_kind: Option<KeyKind>,
+    schema: &Schema,
 ) -> Result<InputPlan> {
-    plan_input_with(input, rows.1, |name, element| sources::find(name, element, expressions, rows))
+    plan_input_with(input, schema, |name, element| {
+        sources::find(name, element, expressions, key_kind, schema)
+    })
 }
 
-/// Plans an input. `source` finds each of its features, in their order.
+/// Plans one input of a model. `find_source` is called with the name of each feature, in the model's order.
 pub(super) fn plan_input_with(
     input: &InputSignature,
     schema: &Schema,
-    mut source: impl FnMut(&str, Element<'_>) -> Result<Source>,
+    mut find_source: impl FnMut(&str, Element<'_>) -> Result<Source>,
 ) -> Result<InputPlan> {
     let context = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {
         return Err(Error::invalid(format!("{context}: null = \"nan\", but {} has no NaN", input.kind))
             .hint("set null = \"reject\" in the manifest"));
     }
-    let plan = |(at, name): (usize, &String)| {
-        let categories = input.categories.get(at).and_then(Option::as_deref);
-        sources::plan(name, input.kind, categories, |element| source(name, element))
-    };
-    let features = input.features.iter().enumerate().map(plan).collect::<Result<Vec<FeaturePlan>>>();
-    let features = features.map_err(|error| error.within(&context))?;
+
+    let mut features = Vec::new();
+    for (index, name) in input.features.iter().enumerate() {
+        let categories = input.categories.get(index).and_then(Option::as_deref);
+        let feature = sources::plan(name, input.kind, categories, |element| find_source(name, element))
+            .map_err(|error| error.within(&context))?;
+        features.push(feature);
+    }
+
     let given: usize = features.iter().map(FeaturePlan::width).sum();
     if given != input.width {
         return Err(Error::invalid(format!(
@@ -180,17 +219,15 @@ pub(super) fn plan_input_with(
         ))
         .hint("a number gives one element, a vector as many as it has"));
     }
-    let missing = input.missing.clone();
-    let program = Program::new(
-        schema,
-        &Vec::from_iter(features.iter().filter_map(|feature| feature.source.expression())),
-    );
+
+    let expressions: Vec<_> = features.iter().filter_map(|feature| feature.source.expression()).collect();
+    let program = Program::new(schema, &expressions);
     Ok(InputPlan {
         kind: input.kind,
         width: input.width,
         shape: input.shape.clone(),
         null: input.null,
-        missing,
+        missing: input.missing.clone(),
         program,
         features,
     })

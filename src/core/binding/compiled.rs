@@ -1,4 +1,8 @@
-//! A compiled binding: a plan without names.
+//! The compiled form of a binding, which connects the columns of a map to the inputs and outputs of a model.
+//!
+//! All names are resolved to indices. A [`Compiled`] has an [`InputPlan`] for each input tensor of the model,
+//! which has a [`FeaturePlan`] for each of its features, and an [`OutputPlan`] for each score column. The
+//! other files of this directory add its methods, by subject.
 
 use std::{ops::Range, sync::Arc};
 
@@ -10,7 +14,7 @@ use embergrid_types::{BindingId, Digest, MapId, SchemaId};
 
 use super::{codes::Codes, former::Former, reads::ReadSet, reasons::ReasonsPlan};
 
-/// A compiled binding.
+/// One revision of a binding, compiled for one schema of its map and one version of its model.
 #[derive(Clone, Debug)]
 pub struct Compiled {
     /// The binding's id.
@@ -27,26 +31,26 @@ pub struct Compiled {
     pub model: ModelKey,
     /// Whether a write waits for its score.
     pub mode: Mode,
-    /// The scoring deadline: the time that a write allows for its score after the earlier ones, in
-    /// microseconds.
+    /// The time that a write allows for this score, in microseconds. If the binding reads the scores of
+    /// others, this is added to their time.
     pub deadline_us: u64,
     /// The treatment of a write whose score is late.
     pub on_deadline: OnDeadline,
     /// The treatment of NaN in a feature.
     pub nan: Nan,
-    /// The source of each score column.
+    /// The output element that fills each score column.
     pub outputs: Vec<OutputPlan>,
-    /// The scores of other bindings that its features read, in ascending order.
+    /// The score columns of other bindings that the features read, in ascending order.
     pub score_inputs: Vec<usize>,
-    /// The columns of the map's sequences, in which NaN stands for null.
+    /// The columns of the map's `sequence` features. In these vectors, NaN stands for null.
     pub(super) sequences: Vec<usize>,
-    /// The reasons that it stores.
+    /// The plan for storing the reasons of a score, if the binding has `[reasons]`.
     pub reasons: Option<ReasonsPlan>,
-    /// The source of each input of the model, in the model's order.
+    /// The plan for each input of the model, in the model's order.
     pub(super) inputs: Vec<InputPlan>,
-    /// The columns that stored scores depend on.
+    /// The columns that stored scores depend on, including the scores of other versions of the model.
     pub(super) reads: ReadSet,
-    /// The definitions that it has replaced.
+    /// The definitions that this one has replaced, whose scores rows may still have.
     pub(super) former: Vec<Former>,
 }
 
@@ -57,9 +61,9 @@ pub struct ModelKey {
     pub name: Arc<str>,
     /// The version's number.
     pub version: u32,
-    /// The loaded model that runs it.
+    /// The key of the loaded model that runs this version.
     pub load_key: LoadKey,
-    /// The digest of the reference data that it was deployed with.
+    /// The digest of the reference data, for drift and explanations, that the version was deployed with.
     pub reference: Option<Digest>,
 }
 
@@ -81,17 +85,17 @@ pub struct OutputPlan {
     pub column: usize,
     /// The type of the column.
     pub kind: Kind,
-    /// The index of the output.
+    /// The index of the model's output.
     pub output: usize,
-    /// The index of the element in a row of that output; of a vector, the first.
+    /// The index of the element in a row of that output. For a vector column, this is the first element.
     pub element: usize,
-    /// Whether the column holds one minus the element: the other class of a binary classifier. A vector then
-    /// has both classes: the complement, and the element.
+    /// Whether the column holds one minus the element: the other class of a binary classifier. A vector
+    /// column then has both classes: first the complement, then the element.
     pub is_complement: bool,
 }
 
 impl OutputPlan {
-    /// The elements that it reads, in a row of its output.
+    /// The elements of an output row that the score is computed from.
     pub fn elements(&self) -> Range<usize> {
         match self.kind {
             Kind::Vector(len) if !self.is_complement => self.element..self.element + len as usize,
@@ -100,39 +104,43 @@ impl OutputPlan {
     }
 }
 
-/// The source of one input of the model.
+/// The plan for filling one input tensor of the model.
 #[derive(Clone, Debug)]
 pub(super) struct InputPlan {
     pub(super) kind: ElementKind,
-    /// Elements per row.
+    /// The number of elements per row.
     pub(super) width: usize,
+    /// The shape of one row.
     pub(super) shape: Vec<usize>,
+    /// Whether a null is passed to the model as NaN, or refuses the row.
     pub(super) null: NullPolicy,
-    /// The text that stands for null.
+    /// The text that the model takes in place of null, in an input of texts.
     pub(super) missing: Option<String>,
-    /// In the order of the tensor.
+    /// The features, in the order of their elements in the tensor.
     pub(super) features: Vec<FeaturePlan>,
-    /// An entry for each feature with an expression, in the same order.
+    /// The compiled expressions. The program has an entry point for each feature with an expression, in the
+    /// same order.
     pub(super) program: Program,
 }
 
-/// The source of one feature.
+/// The plan for one named feature of the model.
 #[derive(Clone, Debug)]
 pub(super) struct FeaturePlan {
     pub(super) name: Arc<str>,
     pub(super) source: Source,
 }
 
-/// The way a feature is computed.
+/// The way a feature is computed from a row.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
-    /// A column with numbers or bools: one element.
+    /// A column that is not a vector. It gives one element.
     Column(usize),
-    /// A vector column: all its elements.
+    /// A vector column. It gives all its `len` elements.
     Vector { column: usize, len: usize },
-    /// An expression over the row and its key: one element, or all of a vector.
+    /// An expression over the row and its key. It gives one element, or all those of a vector.
     Expression(Arc<Expr>),
-    /// The code of what a column or an expression gives: one element.
+    /// The value of the column or expression `of`, translated to the model's code for that category. It gives
+    /// one element.
     Category { of: Box<Source>, codes: Arc<Codes> },
 }
 
@@ -142,12 +150,12 @@ impl Compiled {
         self.inputs.iter().map(|input| &input.shape[..])
     }
 
-    /// The names of its features, in the model's order.
+    /// The names of the features, in the model's order.
     pub fn feature_names(&self) -> impl Iterator<Item = &str> {
         self.inputs.iter().flat_map(|input| &input.features).map(|feature| &*feature.name)
     }
 
-    /// The columns that its features read. A column may come several times.
+    /// The columns that the features read. A column may occur several times.
     pub fn input_columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns())
     }

@@ -1,4 +1,16 @@
-//! The rules of a binding, compiled: a decision list in which missing values propagate (protocol rule 78).
+//! The rules of a binding, compiled: they turn a row and its scores into a decision such as `decline`.
+//!
+//! The rules are a decision list. The first one whose condition is true gives the outcome, and `otherwise`
+//! gives it if none is. The primary evaluates them once, when it completes the row of a write (protocol rule
+//! 78).
+//!
+//! A value is *missing* if it should be there and could not be had, such as a score that came too late.
+//! Unlike a null, it does not make a condition false: a late score must not lead past `risk > 0.8` to an
+//! approval. A rule that depends on a missing value, or that fails, *falls back*: it ends the evaluation with
+//! the binding's `fallback` outcome.
+//!
+//! So each rule has two possible decisions. They are numbered: `2 * n` if rule `n` matches, `2 * n + 1` if it
+//! falls back, and the last number for `otherwise`. The compiled program returns that number.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
@@ -22,20 +34,23 @@ pub struct Decider {
     pub name: Arc<str>,
     /// The binding's revision.
     pub revision: u32,
-    /// The column of the outcome.
+    /// The column that stores the outcome.
     pub column: usize,
-    /// The column of the rule.
+    /// The column that stores the deciding rule, if the binding names one.
     pub rule_column: Option<usize>,
-    /// Its possible decisions: for each rule its match and then its fallback, and last that of `otherwise`.
+    /// All possible decisions: for each rule its match and then its fallback, and last that of `otherwise`.
     pub decisions: Vec<Decision>,
-    /// The columns that its rules read, without scores, in ascending order.
+    /// The columns that the rules read, without scores, in ascending order.
     pub inputs: Vec<usize>,
-    /// The score columns that its rules read, in ascending order. In a view also
-    /// [those behind them](Self::with_earlier_scores).
+    /// The score columns that the rules read, in ascending order. The deciders of a map's view also have [the
+    /// scores from which these are computed](Self::with_earlier_scores).
     pub scores: Vec<usize>,
-    /// The columns that only other revisions of its rules read, with the first and the last of these.
+    /// The columns that only other revisions of the rules read, each with the first and the last of these
+    /// revisions. Stored rows may have been decided by them.
     former_inputs: Vec<(usize, RangeInclusive<u32>)>,
+    /// The condition of each rule.
     conditions: Vec<Predicate>,
+    /// The conditions as one program, which returns an index into `decisions`.
     program: Program,
 }
 
@@ -51,29 +66,36 @@ pub struct Decision {
 }
 
 impl Decider {
-    /// Compiles the rules of a binding of `catalog`; none if it has none.
+    /// Compiles the rules of a binding of `catalog`. Returns `None` if the binding has no rules.
     ///
     /// # Errors
-    /// `invalid` or `conflict` if a column of the decision is not text, or a rule is no condition or reads
-    /// what is not known when the row is written.
+    /// `invalid` or `conflict` if a column of the decision is not text, if a rule is not a condition, or if
+    /// it reads a value that is not known when the row is written.
     pub fn compile(catalog: &Catalog, binding: &Binding) -> Result<Option<Decider>> {
-        let compiled = binding.spec.decision.as_ref().map(|spec| compile(catalog, binding, spec));
-        compiled.transpose().map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
+        let Some(spec) = &binding.spec.decision else { return Ok(None) };
+        let decider = compile_decision(catalog, binding, spec)
+            .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))?;
+        Ok(Some(decider))
     }
 
-    /// Adds the scores from which those of its rules are computed: a decision rests on the whole chain
-    /// (protocol rule 102). `bindings` are those of its map, in topological order.
+    /// Adds to [`scores`](Self::scores) the scores from which they are computed. If a rule reads a classifier
+    /// that reads an embedding, the decision rests on both (protocol rule 102).
+    ///
+    /// `bindings` are those of the map, in topological order.
     #[must_use]
     pub fn with_earlier_scores(mut self, bindings: &[Arc<Compiled>]) -> Self {
+        // Walking from the later bindings to the earlier ones follows a chain of any length in one pass.
         for binding in bindings.iter().rev() {
             if self.reads_scores_of(binding) {
                 self.scores.extend(&binding.score_inputs);
             }
         }
-        Decider { scores: Vec::from_iter(BTreeSet::from_iter(self.scores)), ..self }
+
+        let distinct: BTreeSet<usize> = self.scores.into_iter().collect();
+        Decider { scores: distinct.into_iter().collect(), ..self }
     }
 
-    /// The index in [`decisions`](Self::decisions) for a row.
+    /// Evaluates the rules on a row, and returns the index of the result in [`decisions`](Self::decisions).
     pub fn decide(&self, row: RowRef<'_>, key: KeyRef<'_>) -> usize {
         let steps = StepBudget::for_row();
         let rows = [BatchRow::new(row, key, &steps)];
@@ -82,30 +104,40 @@ impl Decider {
         machine.scalar(index, 0).as_i64().expect("every exit of the rules sets an index") as usize
     }
 
-    /// The columns whose being missing can have led to the decision with this index: those of the rule that
-    /// has fallen back, and those of the evaluated rules that call `MISSING`.
+    /// The columns in which a missing value can have led to the decision with this index: those of the rule
+    /// that has fallen back, and those of the evaluated rules that call `MISSING`.
     pub fn causes(&self, decision: usize) -> impl Iterator<Item = usize> {
-        let evaluated = self.conditions.iter().enumerate().take(decision / 2 + 1);
+        let deciding_rule = decision / 2;
+        let evaluated = self.conditions.iter().enumerate().take(deciding_rule + 1);
         evaluated
-            .filter(move |(at, rule)| decision == 2 * at + 1 || rule.tests_missing())
-            .flat_map(|(_, rule)| rule.columns())
+            .filter(move |(rule, condition)| {
+                let has_fallen_back = decision == 2 * rule + 1;
+                has_fallen_back || condition.tests_missing()
+            })
+            .flat_map(|(_, condition)| condition.columns())
     }
 
-    /// Its [`inputs`](Self::inputs), and those of the revision that has decided a stored row. Without a rule
-    /// column, any may have.
+    /// The [`inputs`](Self::inputs) of these rules, and those of the revision that has decided a stored row.
     pub fn inputs_for(&self, row: RowRef<'_>) -> impl Iterator<Item = usize> {
-        let has_decided = move |revisions: &RangeInclusive<u32>| {
-            !row.is_null(self.column)
-                && self
-                    .stored_rule(row)
-                    .and_then(revision_of_rule)
-                    .is_none_or(|revision| revisions.contains(&revision))
-        };
-        let former = self.former_inputs.iter().filter(move |(_, revisions)| has_decided(revisions));
+        let former =
+            self.former_inputs.iter().filter(move |(_, revisions)| self.may_have_decided(revisions, row));
         self.inputs.iter().copied().chain(former.map(|(column, _)| *column))
     }
 
-    /// Whether the decision of a stored row is a fallback. Without a rule column, the outcome has to tell.
+    /// Whether one of these revisions may have made the decision of a stored row.
+    fn may_have_decided(&self, revisions: &RangeInclusive<u32>, row: RowRef<'_>) -> bool {
+        if row.is_null(self.column) {
+            return false;
+        }
+        match self.stored_rule(row).and_then(revision_of_rule) {
+            Some(revision) => revisions.contains(&revision),
+            // Only the rule column names the revision. Without it, any revision may have decided.
+            None => true,
+        }
+    }
+
+    /// Whether the decision of a stored row is a fallback. If the row does not name its rule, it counts as
+    /// one if it has the fallback's outcome.
     pub fn has_fallen_back(&self, row: RowRef<'_>) -> bool {
         match self.stored_rule(row) {
             Some(rule) => rule.ends_with(FALLBACK_SUFFIX),
@@ -115,21 +147,23 @@ impl Decider {
         }
     }
 
+    /// The text in a row's rule column, such as `high@7`.
     fn stored_rule<'a>(&self, row: RowRef<'a>) -> Option<&'a str> {
         row.value(self.rule_column?).as_str()
     }
 
-    /// Whether its rules read a score of this binding.
+    /// Whether the rules read a score of this binding.
     pub fn reads_scores_of(&self, binding: &Compiled) -> bool {
         binding.outputs.iter().any(|output| self.scores.contains(&output.column))
     }
 
-    /// The columns that it writes.
+    /// The columns that a decision is written to.
     pub fn columns(&self) -> impl Iterator<Item = usize> + use<> {
         std::iter::once(self.column).chain(self.rule_column)
     }
 
-    /// The decisions of the rules that are periodic functions of timestamps.
+    /// The decisions of the rules that are periodic functions of timestamps, such as a test of the weekday.
+    /// Drift monitoring leaves them out.
     pub fn periodic_decisions(&self, columns: &Periodicity) -> impl Iterator<Item = &Decision> {
         let matches = self.decisions.iter().filter(|decision| !decision.is_fallback);
         let rules = self.conditions.iter().zip(matches);
@@ -137,33 +171,37 @@ impl Decider {
     }
 }
 
-fn compile(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
-    let (map, schema) = map_of(catalog, binding)?;
-    let condition = |rule: &RuleSpec| {
-        compile_rule(catalog, map, schema, rule)
-            .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))
-    };
-    let conditions = spec.rules.iter().map(condition).collect::<Result<Vec<_>>>()?;
+fn compile_decision(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
+    let (map, schema) = map_and_schema(catalog, binding)?;
+    let mut conditions = Vec::new();
+    for rule in &spec.rules {
+        let condition = compile_rule(catalog, map, schema, rule)
+            .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))?;
+        conditions.push(condition);
+    }
+
     let read: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
-    let former = binding
-        .read_by_rules
-        .iter()
-        .filter_map(|(name, revisions)| Some((schema.column(name)?, revisions.clone())));
-    let is_former = |at: usize| {
-        !read.contains(&at)
-            && !schema.columns()[at].is_score
-            && map.enrichment.check_not_label(schema, at).is_ok()
-    };
-    let former_inputs = former.filter(|(at, _)| is_former(*at)).collect();
-    let (scores, inputs) = read.into_iter().partition(|at| schema.columns()[*at].is_score);
-    let column = |name: &str| text_column(schema, name).map_err(|error| error.within("[decision]"));
+    let mut former_inputs = Vec::new();
+    for (name, revisions) in &binding.read_by_rules {
+        let Some(column) = schema.column(name) else { continue };
+        if read.contains(&column) || schema.columns()[column].is_score {
+            continue;
+        }
+        // The column may have become a label since, and writing a label never changes a decision.
+        if map.enrichment.check_not_label(schema, column).is_ok() {
+            former_inputs.push((column, revisions.clone()));
+        }
+    }
+    let (scores, inputs) = read.into_iter().partition(|column| schema.columns()[*column].is_score);
+
+    let decision_column = |name: &str| text_column(schema, name).map_err(|error| error.within("[decision]"));
     Ok(Decider {
         binding: binding.id,
         name: binding.name.as_str().into(),
         revision: binding.revision,
-        column: column(&spec.column)?,
-        rule_column: spec.rule_column.as_deref().map(column).transpose()?,
-        decisions: decisions(spec, binding.revision),
+        column: decision_column(&spec.column)?,
+        rule_column: spec.rule_column.as_deref().map(decision_column).transpose()?,
+        decisions: possible_decisions(spec, binding.revision),
         inputs,
         scores,
         former_inputs,
@@ -179,51 +217,60 @@ pub(super) fn compile_rule(
     schema: &Schema,
     rule: &RuleSpec,
 ) -> Result<Predicate> {
-    condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
+    parse_condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
 }
 
-pub(super) fn map_of<'c>(catalog: &'c Catalog, binding: &Binding) -> Result<(&'c Map, &'c Schema)> {
+/// The map of a binding, and its present schema.
+pub(super) fn map_and_schema<'c>(catalog: &'c Catalog, binding: &Binding) -> Result<(&'c Map, &'c Schema)> {
     let map = catalog.map(&binding.spec.map)?;
-    Ok((map, map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?))
+    let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
+    Ok((map, schema))
 }
 
-fn decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {
+/// Lists the decisions in the order in which [`Program::of_rules`] numbers them.
+fn possible_decisions(spec: &DecisionSpec, revision: u32) -> Vec<Decision> {
     let decision = |rule: &str, outcome: &str, is_fallback: bool| Decision {
         outcome: outcome.to_owned(),
         rule: format!("{rule}@{revision}{}", if is_fallback { FALLBACK_SUFFIX } else { "" }),
         is_fallback,
     };
-    let of_rule = |rule: &RuleSpec| {
-        [decision(&rule.name, &rule.then, false), decision(&rule.name, &spec.fallback, true)]
-    };
-    spec.rules.iter().flat_map(of_rule).chain([decision(OTHERWISE, &spec.otherwise, false)]).collect()
+
+    let mut decisions = Vec::with_capacity(2 * spec.rules.len() + 1);
+    for rule in &spec.rules {
+        decisions.push(decision(&rule.name, &rule.then, false));
+        decisions.push(decision(&rule.name, &spec.fallback, true));
+    }
+    decisions.push(decision(OTHERWISE, &spec.otherwise, false));
+    decisions
 }
 
+/// The index of the column `name`, which must hold texts.
 pub(super) fn text_column(schema: &Schema, name: &str) -> Result<usize> {
-    let at = schema.require(name)?;
-    match schema.columns()[at].kind {
-        Kind::Str => Ok(at),
+    let column = schema.require(name)?;
+    match schema.columns()[column].kind {
+        Kind::Str => Ok(column),
         kind => Err(Error::invalid(format!("the score column `{name}` is {kind}, not str"))
             .hint("declare another score column, of the type `str`")),
     }
 }
 
-/// Parses a condition over the values that a row has when it is served. `check_score` refuses score columns
-/// by name.
-pub(super) fn condition(
+/// Parses a condition that may read only the values that a row has when it is written. `check_score` gets the
+/// name of each score column that it reads, and may refuse it.
+pub(super) fn parse_condition(
     map: &Map,
     schema: &Schema,
     text: &str,
     check_score: impl Fn(&str) -> Result<()>,
 ) -> Result<Predicate> {
     let condition = Predicate::parse(text, &map.scope())?;
+
     let active = map.active_columns();
-    for at in condition.columns() {
-        let column = &schema.columns()[at];
+    for index in condition.columns() {
+        let column = &schema.columns()[index];
         if column.is_score {
             check_score(&column.name)?;
         } else if !column.is_hidden() {
-            check_readable(map, schema, &active, at)?;
+            check_readable(map, schema, &active, index)?;
         } else if column.name != CONTEXT {
             return Err(Error::invalid(format!("the column `{}` is hidden", column.name))
                 .hint(format!("of the hidden columns, rules may read only `{CONTEXT}`")));
@@ -232,21 +279,28 @@ pub(super) fn condition(
     Ok(condition)
 }
 
-/// Refuses a score column that is null whenever a write is decided.
+/// Checks that a write waits for the score in `column`. Otherwise the column would be null whenever a rule
+/// reads it.
 fn check_awaited(catalog: &Catalog, map: &Map, column: &str) -> Result<()> {
     let mut bindings = catalog.bindings_of(map.id);
-    match bindings.find(|binding| binding.spec.columns().any(|written| written == column)) {
-        None => Err(Error::conflict(format!("no binding would write the score column `{column}`"))
-            .hint("bind a model to it with `mode = \"sync\"`, or change the rule first")),
-        Some(writer) if !writer.spec.outputs.contains_key(column) => Err(Error::invalid(format!(
+    let Some(writer) = bindings.find(|binding| binding.spec.columns().any(|written| written == column))
+    else {
+        return Err(Error::conflict(format!("no binding would write the score column `{column}`"))
+            .hint("bind a model to it with `mode = \"sync\"`, or change the rule first"));
+    };
+
+    if !writer.spec.outputs.contains_key(column) {
+        return Err(Error::invalid(format!(
             "the column `{column}` holds a decision or reasons, which rules cannot read"
         ))
-        .hint("repeat the condition of that decision")),
-        Some(writer) if writer.spec.mode == Mode::Async => Err(Error::conflict(format!(
+        .hint("repeat the condition of that decision"));
+    }
+    if writer.spec.mode == Mode::Async {
+        return Err(Error::conflict(format!(
             "the score `{column}` would come after the decision, because the binding `{}` is async",
             writer.name
         ))
-        .hint("give that binding `mode = \"sync\"`, or change the rule first")),
-        Some(_) => Ok(()),
+        .hint("give that binding `mode = \"sync\"`, or change the rule first"));
     }
+    Ok(())
 }

@@ -1,4 +1,10 @@
-//! The subject of an explanation: one score, and the features by name, value and position.
+//! The parts of an explanation that depend on the binding: the choice of the score, and the view of a row by
+//! feature.
+//!
+//! An explanation splits one score into a contribution (a Shapley value) for each feature. The engine
+//! computes these, but knows only the elements of the model's input tensors. The methods here translate
+//! between elements and features, of which a vector is one with many elements. They also choose the score to
+//! explain, and check that the model can be explained at all.
 
 use embergrid_base::row::{Kind, RowRef, Scalar, Schema};
 use embergrid_catalog::{ModelVersion, Quantity, Rewrite};
@@ -10,19 +16,24 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 
-/// The most scores that an error suggests.
+/// The largest number of scores that an error suggests.
 const MAX_SUGGESTED: usize = 12;
 
 impl Compiled {
+    /// The features of all inputs, in the model's order.
     fn features(&self) -> impl Iterator<Item = &FeaturePlan> {
         self.inputs.iter().flat_map(|input| &input.features)
     }
 
-    /// Converts the value of each feature in a row, which is null if its expression fails.
+    /// The value of each feature in a row, passed through `convert`. A feature whose expression fails is
+    /// null.
     pub fn feature_values<T>(&self, row: &RowRef<'_>, key: &Key, convert: fn(Scalar<'_>) -> T) -> Vec<T> {
         let steps = StepBudget::for_row();
         self.features()
-            .map(|it| it.source.read(row, key, &steps, convert).unwrap_or_else(|| convert(Scalar::Null)))
+            .map(|feature| {
+                let value = feature.source.read(row, key, &steps, convert);
+                value.unwrap_or_else(|| convert(Scalar::Null))
+            })
             .collect()
     }
 
@@ -32,31 +43,35 @@ impl Compiled {
         self.features().map(|feature| numbers.by_ref().take(feature.width()).sum()).collect()
     }
 
-    /// Appends a row to `out` that mixes other rows: `source` gives the batch and the row that each feature
-    /// comes from. All batches must be for this binding's model.
+    /// Appends a row to `out` that takes each feature from another row. Estimating contributions scores such
+    /// mixes of the explained row and a reference row.
+    ///
+    /// `source` maps the index of a feature to the batch and the row that it comes from. All batches must be
+    /// for this binding's model.
     pub fn mix<'a>(&self, source: impl Fn(usize) -> (&'a Features, usize), out: &mut Features) {
-        let mut indices = 0..;
+        let mut feature_index = 0;
         for (input, (plan, matrix)) in self.inputs.iter().zip(&mut out.inputs).enumerate() {
             let mut offset = 0;
-            for (feature, index) in plan.features.iter().zip(&mut indices) {
-                let (batch, row) = source(index);
+            for feature in &plan.features {
+                let (batch, row) = source(feature_index);
                 let first = row * plan.width + offset;
                 matrix.extend_from(&batch.inputs[input], first..first + feature.width());
                 offset += feature.width();
+                feature_index += 1;
             }
         }
         out.rows += 1;
     }
 
-    /// The score in this column or, by default, its only score that is a float.
+    /// The score to explain: the one in `column` or, by default, the binding's only score that is a float.
     pub fn explained_score(&self, schema: &Schema, column: Option<&str>) -> Result<OutputPlan> {
         explained_column([self], schema, column).map(|(_, score)| score)
     }
 }
 
 impl Source {
-    /// Converts its value in a row, as it is before categories are encoded and nulls replaced. None if its
-    /// expression fails.
+    /// Passes the feature's value in a row through `convert`, as it is before categories are encoded and
+    /// nulls replaced. Returns `None` if the feature's expression fails.
     pub(super) fn read<T>(
         &self,
         row: &RowRef<'_>,
@@ -67,46 +82,56 @@ impl Source {
         match self {
             Source::Column(column) | Source::Vector { column, .. } => Some(convert(row.value(*column))),
             Source::Expression(expression) => {
-                Some(convert(expression.eval(&expr::Source::row(*row, key.payload(), steps)).ok()?.scalar()))
+                let input = expr::Source::row(*row, key.payload(), steps);
+                let value = expression.eval(&input).ok()?;
+                Some(convert(value.scalar()))
             }
             Source::Category { of, .. } => of.read(row, key, steps, convert),
         }
     }
 }
 
-/// Finds the score in this column and its binding or, by default, the only score of these bindings that is a
-/// float.
+/// Finds the score to explain, and the binding that computes it: the score in `column` or, by default, the
+/// only score of these bindings that is a float.
 pub fn explained_column<'a>(
     bindings: impl IntoIterator<Item = &'a Compiled>,
     schema: &Schema,
     column: Option<&str>,
 ) -> Result<(&'a Compiled, OutputPlan)> {
-    let scores = bindings.into_iter().flat_map(|it| it.outputs.iter().map(move |score| (it, *score)));
-    let floats = scores.filter(|(_, score)| matches!(score.kind, Kind::F32 | Kind::F64));
-    let named: Vec<_> = floats.map(|it| (schema.columns()[it.1.column].name.clone(), it)).collect();
-    match column {
-        None => only(&named),
-        Some(column) => {
-            named.iter().find(|(name, _)| name == column).map(|(_, score)| *score).ok_or_else(|| {
-                Error::invalid(format!("`{}` is not a score that can be explained", shown_name(column)))
-                    .hint(suggest(&named))
-            })
+    let mut float_scores = Vec::new();
+    for binding in bindings {
+        for score in &binding.outputs {
+            if matches!(score.kind, Kind::F32 | Kind::F64) {
+                let name = schema.columns()[score.column].name.clone();
+                float_scores.push((name, (binding, *score)));
+            }
         }
+    }
+
+    let Some(column) = column else { return only_score(&float_scores) };
+    match float_scores.iter().find(|(name, _)| name == column) {
+        Some((_, found)) => Ok(*found),
+        None => Err(Error::invalid(format!("`{}` is not a score that can be explained", shown_name(column)))
+            .hint(suggest(&float_scores))),
     }
 }
 
-/// The error for a version whose method of explanation needs the reference rows that it lacks.
+/// The error for a model version whose method of explanation needs reference rows, but which was deployed
+/// without any.
 pub fn lacks_reference(model: &ModelVersion) -> Error {
-    Error::invalid(format!("{}@{} cannot be explained without reference rows", model.name, model.version))
-        .hint("deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files with node counts need none")
+    let message = format!("{}@{} cannot be explained without reference rows", model.name, model.version);
+    Error::invalid(message).hint(
+        "deploy it again with `--reference FILE`; only XGBoost's and LightGBM's own files with node counts \
+         need none",
+    )
 }
 
 impl OutputPlan {
-    /// Checks that this score of a version can be explained, as far as the catalog tells.
+    /// Checks that this score of a model version can be explained, as far as the catalog can tell.
     ///
     /// # Errors
-    /// `invalid` for a class, for a model of texts or images, and for a version that has neither reference
-    /// rows nor the covers that TreeSHAP needs.
+    /// `invalid` for a predicted class, for a model of texts or images, and for a version that has neither
+    /// reference rows nor the node counts (covers) that TreeSHAP needs.
     pub fn check_explainable(&self, model: &ModelVersion) -> Result<()> {
         let name = format!("{}@{}", model.name, model.version);
         if let Rewrite::Inputs(_) = model.rewrite {
@@ -117,36 +142,59 @@ impl OutputPlan {
             return Err(Error::invalid(format!("`{}` of {name} cannot be explained", self.quantity(model)))
                 .hint("choose a probability or a predicted number, not a class"));
         }
-        if model.has_tree_shap || model.reference.is_some() { Ok(()) } else { Err(lacks_reference(model)) }
+        if !model.has_tree_shap && model.reference.is_none() {
+            return Err(lacks_reference(model));
+        }
+        Ok(())
     }
 
-    /// The score of a version that `output` names, as in a binding file. The default is its only score; with
-    /// two classes, that is the probability of the [positive](positive_class) one.
+    /// The score to explain for a model without a binding. `output` names it as a binding file does, such as
+    /// `probabilities.fraud`.
+    ///
+    /// The default is the model's only score. With two classes, that is the probability of the
+    /// [positive](positive_class) one.
     pub fn explained(model: &ModelVersion, output: Option<&str>) -> Result<OutputPlan> {
-        let quantity =
-            output.map_or_else(|| only(&default_scores(model)), |text| Quantity::select(text, model))?;
-        Ok(OutputPlan { kind: Kind::F64, ..OutputPlan::at(0, quantity.locate(model)?, model) })
+        let quantity = match output {
+            Some(text) => Quantity::select(text, model)?,
+            None => only_score(&default_scores(model))?,
+        };
+        let location = quantity.locate(model)?;
+        Ok(OutputPlan { kind: Kind::F64, ..OutputPlan::at(0, location, model) })
     }
 
-    /// Its meaning in the version that it was planned for.
+    /// The meaning of this score, such as the probability of a class. `model` is the version that the score
+    /// was planned for.
     pub fn quantity(&self, model: &ModelVersion) -> Quantity {
+        // A binary classifier may have an element only for its second class. Its labels then begin with the
+        // first class, whose probability is the complement.
         let output = &model.outputs[self.output];
-        let label = if self.is_complement { 0 } else { self.element + output.negative_class.iter().len() };
+        let label = if self.is_complement {
+            0
+        } else if output.negative_class.is_some() {
+            self.element + 1
+        } else {
+            self.element
+        };
         Quantity::new(output, label, &model.outputs)
     }
 }
 
-/// The first scores of a version that can be explained, by name, without the negative one of two classes.
+/// The first scores of a model version that can be explained, with their names. Of two classes, the negative
+/// one is left out.
 fn default_scores(model: &ModelVersion) -> Vec<(String, Quantity)> {
-    let scores = model.outputs.iter().filter(|output| output.is_continuous()).flat_map(|output| {
-        let positive = positive_class(&output.classes(), Some(&model.name));
-        let labels = positive.map_or(0..output.labels().count(), |at| at..at + 1);
-        labels.map(|at| Quantity::new(output, at, &model.outputs))
+    let continuous = model.outputs.iter().filter(|output| output.is_continuous());
+    let scores = continuous.flat_map(|output| {
+        let labels = match positive_class(&output.classes(), Some(&model.name)) {
+            Some(positive) => positive..positive + 1,
+            None => 0..output.labels().count(),
+        };
+        labels.map(|label| Quantity::new(output, label, &model.outputs))
     });
     scores.take(MAX_SUGGESTED).map(|score| (score.to_string(), score)).collect()
 }
 
-fn only<T: Clone>(scores: &[(String, T)]) -> Result<T> {
+/// The only one of some named scores, or an error that asks the user to choose.
+fn only_score<T: Clone>(scores: &[(String, T)]) -> Result<T> {
     match scores {
         [(_, only)] => Ok(only.clone()),
         [] => Err(Error::invalid("there is no score to explain").hint(suggest(scores))),
@@ -154,6 +202,7 @@ fn only<T: Clone>(scores: &[(String, T)]) -> Result<T> {
     }
 }
 
+/// The hint that lists the scores to choose from.
 fn suggest<T>(scores: &[(String, T)]) -> String {
     let names: Vec<&str> = scores.iter().take(MAX_SUGGESTED).map(|(name, _)| name.as_str()).collect();
     match names[..] {

@@ -1,4 +1,6 @@
-//! A batch of rows in the form that models take.
+//! A batch of rows in the form that models take: one dense matrix for each input of the model.
+//!
+//! [`Compiled::gather_all`] fills a batch from packed rows, and the node hands it to the model.
 
 use std::ops::Range;
 
@@ -82,16 +84,20 @@ impl Features {
         self.retain(0, |_| false);
     }
 
-    /// The size of its largest row: 8 bytes for each element, and the bytes of its texts and images.
+    /// The size in bytes of the batch's largest row: 8 for each element, plus the bytes of its texts and
+    /// images.
     pub fn max_row_bytes(&self) -> usize {
         let bytes = |row| self.inputs.iter().map(|input| input.row_bytes(row)).sum();
         (0..self.rows).map(bytes).max().unwrap_or(0)
     }
 
-    /// Removes the rows from `first` on that are not kept. `is_kept` counts from there.
+    /// Keeps the rows before `first`, and of the others those that `is_kept` accepts. It gets a row's index
+    /// relative to `first`.
     pub(super) fn retain(&mut self, first: usize, is_kept: impl Fn(usize) -> bool) {
         self.rows = first + (0..self.rows - first).filter(|row| is_kept(*row)).count();
-        self.inputs.iter_mut().for_each(|input| input.retain(first, &is_kept));
+        for input in &mut self.inputs {
+            input.retain(first, &is_kept);
+        }
     }
 }
 
@@ -109,7 +115,7 @@ impl Matrix {
         }
     }
 
-    /// Elements a row.
+    /// The number of elements per row.
     pub fn columns(&self) -> usize {
         match self {
             Matrix::F32 { columns, .. }
@@ -122,7 +128,7 @@ impl Matrix {
         }
     }
 
-    /// All elements as numbers; NaN for texts and images.
+    /// All elements as numbers. Texts and images become NaN.
     pub fn numbers(&self) -> Vec<f64> {
         match self {
             Matrix::F32 { data, .. } => data.iter().copied().map(f64::from).collect(),
@@ -164,12 +170,12 @@ impl Matrix {
     }
 
     fn row_bytes(&self, row: usize) -> usize {
-        let texts = match self {
+        let heap_bytes = match self {
             Matrix::Str { columns, data } => data[row * columns..][..*columns].iter().map(String::len).sum(),
             Matrix::Bytes { columns, data } => data[row * columns..][..*columns].iter().map(Vec::len).sum(),
             _ => 0,
         };
-        self.columns() * size_of::<f64>() + texts
+        self.columns() * size_of::<f64>() + heap_bytes
     }
 
     fn retain(&mut self, first: usize, is_kept: &dyn Fn(usize) -> bool) {
@@ -185,11 +191,19 @@ impl Matrix {
     }
 }
 
+/// Implements [`Features::retain`] for one matrix: moves the kept rows to the front, in order, and drops the
+/// rest.
 fn retain_rows<T>(data: &mut Vec<T>, columns: usize, first: usize, is_kept: &dyn Fn(usize) -> bool) {
-    let mut end = first * columns;
-    for row in (first..data.len() / columns.max(1)).filter(|row| is_kept(row - first)) {
-        (0..columns).for_each(|column| data.swap(end + column, row * columns + column));
-        end += columns;
+    let rows = data.len() / columns.max(1);
+    let mut kept_end = first * columns;
+    for row in first..rows {
+        if !is_kept(row - first) {
+            continue;
+        }
+        for column in 0..columns {
+            data.swap(kept_end + column, row * columns + column);
+        }
+        kept_end += columns;
     }
-    data.truncate(end);
+    data.truncate(kept_end);
 }

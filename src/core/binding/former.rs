@@ -1,4 +1,9 @@
-//! Former definitions of a binding, whose scores rows may still have (protocol rule 57).
+//! The former definitions of a binding, whose scores rows may still have.
+//!
+//! A stored score names the id of the binding that computed it. A change that alters the meaning of the
+//! scores, such as other outputs or another expression for a feature, gives the binding a new id. Rows are
+//! not scored again for that: a score is kept until a write changes one of its inputs (protocol rule 57). So
+//! a binding remembers, for each of its former ids, the columns that it has read and written.
 
 use embergrid_base::row::Schema;
 use embergrid_catalog::FormerBinding;
@@ -7,71 +12,86 @@ use embergrid_types::{BindingId, KeyKind};
 
 use super::{Compiled, reads::ReadSet};
 
-/// A former definition, with its columns by index.
+/// A former definition of a binding, with its columns resolved in the map's present schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Former {
     id: BindingId,
+    /// The name of its model.
     model: String,
+    /// The score columns that it has written.
     columns: Vec<usize>,
-    /// The columns that it has read, and with which versions.
+    /// The columns that it has read, and with which versions of its model.
     reads: ReadSet,
 }
 
 impl Former {
-    /// None if it no longer fits the schema. Its scores are then treated like those of a deleted binding.
+    /// Resolves the names in a former definition. Returns `None` if it no longer fits the schema. Its scores
+    /// are then treated like those of a deleted binding.
     pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Option<Former> {
         let mut reads = ReadSet::default();
         for (source, versions) in &former.sources {
+            // The text of a feature is the name of a column, or else an expression.
             match schema.column(source).or_else(|| schema.column(source.trim())) {
                 Some(column) => reads.add([column], versions),
                 None => {
-                    reads.add(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns(), versions)
+                    let expression = Expr::parse(source, &Scope::feature(schema, key)).ok()?;
+                    reads.add(expression.columns(), versions);
                 }
             }
         }
+
         let columns = former.columns.iter().filter_map(|name| schema.column(name)).collect();
         Some(Former { id: former.id, model: former.model.clone(), columns, reads })
     }
 
-    /// Whether it has written all columns that this definition writes.
+    /// Whether this definition has written all the score columns that the `present` one writes.
     pub fn covers(&self, present: &Compiled) -> bool {
         present.outputs.iter().all(|output| self.columns.contains(&output.column))
     }
 
-    /// Whether this version of its model has read one of some columns.
+    /// Whether this `version` of its model has read a column that `is_among` accepts.
     pub fn reads_any(&self, version: u32, is_among: impl Fn(usize) -> bool) -> bool {
         self.reads.has_any(|versions| versions.contains(&version), is_among)
     }
 }
 
 impl Compiled {
-    /// Its former definition with this id.
+    /// The binding's former definition with this id.
     #[inline]
     pub fn former(&self, id: BindingId) -> Option<&Former> {
         self.former.iter().find(|former| former.id == id)
     }
 
-    /// Whether the id is its own, or that of one of its former definitions.
+    /// Whether the id is the binding's own, or that of one of its former definitions.
     #[inline]
     pub fn has_had(&self, id: BindingId) -> bool {
         self.id == id || self.former(id).is_some()
     }
 
-    /// Whether both own the same stored scores, and know the same inputs of them. A canary adds its own
-    /// without a new revision.
+    /// Whether both bindings count the same stored scores as their own, and know the same inputs of them.
+    ///
+    /// Comparing revisions cannot tell this. When a candidate begins to serve rows as a canary, the stable
+    /// revision adopts its scores, and keeps its number.
     pub(crate) fn owns_like(&self, other: &Compiled) -> bool {
         self.former == other.former && self.reads == other.reads
     }
 
-    /// The name of the model under an id that it [has had](Self::has_had).
+    /// The name of the binding's model under an id that it [has had](Self::has_had).
     pub fn model_under(&self, id: BindingId) -> &str {
-        self.former(id).map_or(&*self.model.name, |former| former.model.as_str())
+        match self.former(id) {
+            Some(former) => &former.model,
+            None => &self.model.name,
+        }
     }
 
-    /// The score columns under an id that it [has had](Self::has_had).
+    /// The binding's score columns under an id that it [has had](Self::has_had).
     pub fn columns_under(&self, id: BindingId) -> impl Iterator<Item = usize> + '_ {
+        // At most one of the two slices has elements. Chaining them gives both cases the same iterator type.
         let outputs = if id == self.id { &self.outputs[..] } else { &[] };
-        let former = self.former(id).map_or(&[][..], |former| &former.columns[..]);
-        outputs.iter().map(|output| output.column).chain(former.iter().copied())
+        let former_columns: &[usize] = match self.former(id) {
+            Some(former) => &former.columns,
+            None => &[],
+        };
+        outputs.iter().map(|output| output.column).chain(former_columns.iter().copied())
     }
 }

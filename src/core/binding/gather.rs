@@ -1,5 +1,13 @@
-//! Feature extraction, on the path of every scored write. It fills the inputs of a batch one feature at a
-//! time.
+//! Feature extraction: turns packed rows into the input matrices of a model. It is on the path of every
+//! scored write.
+//!
+//! The rows are processed in *chunks* of up to [`MAX_LANES`], and the index of a row in its chunk is its
+//! *lane*. A chunk is filled one feature at a time, not one row at a time, so that the branches on a
+//! feature's type and the dispatch of an expression's instructions are paid once for all its rows.
+//!
+//! A row is *refused* if the model cannot take it: a feature is null or NaN where that is not allowed, an
+//! expression fails, or a category is unknown. That does not fail the other rows. The refused row keeps its
+//! place in the matrices until the chunk is complete, and is then removed.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +25,13 @@ use super::{
     compiled::{FeaturePlan, InputPlan, Source},
 };
 
-/// Fewer rows run one by one: the scalar machine takes less time for each instruction.
+/// The fewest rows that are processed as one chunk. Fewer rows run one by one, because a machine with a
+/// single lane takes less time for each instruction.
 const MIN_VECTOR_ROWS: usize = 3;
 
 impl Compiled {
-    /// Appends the features of rows to a batch. Returns the errors of those that are left out, by their index
-    /// in `rows`.
+    /// Appends the features of rows to a batch. Refused rows are left out, and their errors are returned by
+    /// their index in `rows`.
     ///
     /// The rows must be read through the schema that the binding was compiled for, whatever schema they were
     /// written under.
@@ -35,11 +44,8 @@ impl Compiled {
         let mut first = 0;
         while first < rows.len() {
             let chunk = self.first_chunk(&rows[first..]);
-            self.gather_chunk(
-                chunk,
-                out,
-                &mut Refusals { alive: LaneMask::all(chunk.len()), first, errors: &mut errors },
-            );
+            let mut refusals = Refusals { alive: LaneMask::all(chunk.len()), first, errors: &mut errors };
+            self.gather_chunk(chunk, out, &mut refusals);
             first += chunk.len();
         }
         errors
@@ -47,18 +53,32 @@ impl Compiled {
 
     /// Appends the features of one row, as [`gather_all`](Self::gather_all) does.
     pub fn gather(&self, row: &RowRef<'_>, key: &Key, out: &mut Features) -> Result<()> {
-        self.gather_all(&[(*row, key.payload())], out).remove(&0).map_or(Ok(()), Err)
+        let mut errors = self.gather_all(&[(*row, key.payload())], out);
+        match errors.remove(&0) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
-    /// The rows that run together. Their size bounds the memory for the texts of expressions.
+    /// The leading rows that are processed together: at least one.
+    ///
+    /// The texts that expressions compute for a chunk are all in memory at once. To bound them, the rows of a
+    /// chunk are together no larger than a single row may be.
     fn first_chunk<'r, 'a>(&self, rows: &'r [(RowRef<'a>, KeyRef<'a>)]) -> &'r [(RowRef<'a>, KeyRef<'a>)] {
         let max_rows = self.inputs.iter().map(|input| input.program.max_rows()).fold(MAX_LANES, usize::min);
+
+        let mut fitting = 0;
         let mut bytes = 0;
-        let fitting = rows.iter().take(max_rows).take_while(|(row, _)| {
+        for (row, _) in rows.iter().take(max_rows) {
             bytes += row.bytes().len();
-            bytes <= MAX_ROW_BYTES
-        });
-        &rows[..Some(fitting.count()).filter(|count| *count >= MIN_VECTOR_ROWS).unwrap_or(1)]
+            if bytes > MAX_ROW_BYTES {
+                break;
+            }
+            fitting += 1;
+        }
+
+        let len = if fitting >= MIN_VECTOR_ROWS { fitting } else { 1 };
+        &rows[..len]
     }
 
     fn gather_chunk(
@@ -67,22 +87,31 @@ impl Compiled {
         out: &mut Features,
         refusals: &mut Refusals<'_>,
     ) {
+        // In a row of another schema, the binding's column indices could refer to other values.
         if let Some(other) = rows.iter().map(|(row, _)| row.schema().id()).find(|id| *id != self.schema) {
             let error = Error::internal(format!(
                 "the binding `{}` reads schema {}, not {other}",
                 self.name, self.schema
             ));
-            return (0..rows.len()).for_each(|lane| refusals.add(lane, error.clone()));
+            for lane in 0..rows.len() {
+                refusals.add(lane, error.clone());
+            }
+            return;
         }
+
+        // A model that reads the score of another model refuses the rows that lack it.
         if !self.score_inputs.is_empty() {
             for (lane, (row, _)) in rows.iter().enumerate() {
-                self.chain_refusal(*row).into_iter().for_each(|error| refusals.add(lane, error));
+                if let Some(error) = self.chain_refusal(*row) {
+                    refusals.add(lane, error);
+                }
             }
         }
-        let steps: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
-        let rows = Vec::from_iter(
-            rows.iter().zip(&steps).map(|((row, key), steps)| BatchRow::new(*row, *key, steps)),
-        );
+
+        // Each row has its own budget for the work of its expressions.
+        let budgets: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
+        let rows: Vec<_> =
+            rows.iter().zip(&budgets).map(|((row, key), steps)| BatchRow::new(*row, *key, steps)).collect();
         for (plan, matrix) in self.inputs.iter().zip(&mut out.inputs) {
             match rows.len() {
                 1 => Input::<1> { binding: self, plan, rows: &rows, refusals }.append_to(matrix),
@@ -90,18 +119,20 @@ impl Compiled {
             }
         }
         out.rows += rows.len();
+
         if refusals.alive != LaneMask::all(rows.len()) {
             out.retain(out.rows - rows.len(), |lane| refusals.alive.contains(lane));
         }
     }
 }
 
-/// The first error of each row of a chunk.
+/// The refused rows of a chunk. Only the first error of each row is kept.
 struct Refusals<'a> {
-    /// The rows without one.
+    /// The lanes whose rows have not been refused.
     alive: LaneMask,
-    /// The index of the chunk's first row.
+    /// The index of the chunk's first row among all rows of the call.
     first: usize,
+    /// The errors of all chunks, by the index of their row.
     errors: &'a mut BTreeMap<usize, Error>,
 }
 
@@ -113,7 +144,10 @@ impl Refusals<'_> {
     }
 }
 
-/// Extracts one input from a chunk of rows. Its methods get the matrix from their feature's first element on.
+/// Extracts one input of the model from a chunk of at most `LANES` rows.
+///
+/// The methods that write a feature get the matrix as `out`, from the feature's element in the chunk's first
+/// row on. The matrix is in row-major order, so the element of a lane is `out[lane * plan.width]`.
 struct Input<'a, 'r, const LANES: usize> {
     binding: &'a Compiled,
     plan: &'a InputPlan,
@@ -134,81 +168,108 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         }
     }
 
+    /// Appends a matrix row for each row of the chunk, and writes all features into them.
     #[inline(never)]
     fn fill<E: Element>(&mut self, data: &mut Vec<E>) {
-        let mut at = data.len();
+        let mut feature_start = data.len();
+        data.resize(feature_start + self.rows.len() * self.plan.width, E::NAN.unwrap_or_default());
+
+        // The machine is set up only if a feature has an expression. Its program has an entry point for each
+        // such feature, in order.
         let mut machine = None;
         let mut entry = 0;
-        data.resize(at + self.rows.len() * self.plan.width, E::NAN.unwrap_or_default());
+
         let schema = self.rows[0].row.schema();
         for feature in &self.plan.features {
-            let out = &mut data[at..];
-            match if let Source::Category { of, .. } = &feature.source { of } else { &feature.source } {
+            let out = &mut data[feature_start..];
+
+            // A category is read like any other value, and `write_scalars` then translates it to its code.
+            let values: &Source = match &feature.source {
+                Source::Category { of, .. } => of,
+                source => source,
+            };
+            match values {
                 Source::Column(column) => match (&feature.source, schema.slot(*column)) {
                     (Source::Column(_), Some(slot)) if slot.kind().is_primitive() => {
-                        self.column(feature, *column, slot, out)
+                        self.write_primitive_column(feature, *column, slot, out)
                     }
-                    _ => self.cells(feature, *column, out),
+                    _ => self.write_any_column(feature, *column, out),
                 },
                 Source::Expression(expression) => {
                     let machine = machine.get_or_insert_with(|| Machine::new(&self.plan.program, self.rows));
-                    self.expression(feature, (machine, entry, expression), out);
+                    self.write_expression(feature, machine, entry, expression, out);
                     entry += 1;
                 }
                 Source::Vector { column, .. } => {
                     let rows = self.rows;
-                    self.vectors(feature, out, |lane| rows[lane].row.value(*column))
+                    self.write_vectors(feature, out, |lane| rows[lane].row.value(*column))
                 }
                 Source::Category { .. } => debug_assert!(false, "categories do not nest"),
             }
-            at += feature.width();
+            feature_start += feature.width();
         }
     }
 
+    /// The fast path, for a column of numbers, bools or timestamps that needs no codes. A tight loop copies
+    /// the ordinary values, and leaves nulls and NaNs to a second one.
     #[inline]
-    fn column<E: Element>(&mut self, feature: &FeaturePlan, column: usize, slot: Slot, out: &mut [E]) {
+    fn write_primitive_column<E: Element>(
+        &mut self,
+        feature: &FeaturePlan,
+        column: usize,
+        slot: Slot,
+        out: &mut [E],
+    ) {
         let rows = self.rows;
-        let unusual = match LANES {
+        let skipped = match LANES {
             1 => copy_column(slot, &rows[..1], out, 1),
             _ => copy_long_column(slot, rows, out, self.plan.width),
         };
-        for lane in unusual {
+        for lane in skipped {
             out[lane * self.plan.width] =
                 self.null_or_nan(feature, lane, E::cast(rows[lane].row.value(column)));
         }
     }
 
-    /// Reads a column with any values.
+    /// The general path, for a column of any scalar type.
     #[inline(never)]
-    fn cells<E: Element>(&mut self, feature: &FeaturePlan, column: usize, out: &mut [E]) {
+    fn write_any_column<E: Element>(&mut self, feature: &FeaturePlan, column: usize, out: &mut [E]) {
         let rows = self.rows;
-        self.values(feature, out, |lane| rows[lane].row.value(column));
+        self.write_scalars(feature, out, |lane| rows[lane].row.value(column));
     }
 
+    /// Evaluates `expression`, which begins at `entry` of the machine's program. It refuses the rows on which
+    /// the expression fails.
     #[inline(never)]
-    fn expression<E: Element>(
+    fn write_expression<E: Element>(
         &mut self,
         feature: &FeaturePlan,
-        (machine, entry, expression): (&mut Machine<'_, LANES>, usize, &Expr),
+        machine: &mut Machine<'_, LANES>,
+        entry: usize,
+        expression: &Expr,
         out: &mut [E],
     ) {
         let output = machine.run(entry, self.refusals.alive);
         for (lane, error) in machine.errors(expression) {
             self.refusals.add(lane, error.within(format_args!("the feature `{}`", feature.name)));
         }
+
         if let Some(Kind::Vector(_)) = expression.kind() {
-            return self.vectors(feature, out, |lane| machine.scalar(output, lane));
+            self.write_vectors(feature, out, |lane| machine.scalar(output, lane));
+        } else {
+            self.write_scalars(
+                feature,
+                out,
+                #[inline(always)]
+                |lane| machine.scalar(output, lane),
+            );
         }
-        self.values(
-            feature,
-            out,
-            #[inline(always)]
-            |lane| machine.scalar(output, lane),
-        );
     }
 
+    /// Writes a feature with one element, for each row that has not been refused. `value` gives the value of
+    /// a lane.
     #[inline(always)]
-    fn values<'v, E: Element>(
+    fn write_scalars<'v, E: Element>(
         &mut self,
         feature: &FeaturePlan,
         out: &mut [E],
@@ -216,14 +277,14 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     ) {
         let alive = self.refusals.alive;
         let width = self.plan.width;
-        match &feature.source {
-            Source::Category { codes, .. } => alive.for_each(|lane| {
-                out[lane * width] = self.or_refuse(lane, self.category(feature, codes, value(lane)))
-            }),
-            _ => {
-                for lane in alive {
-                    out[lane * width] = self.element(feature, lane, value(lane))
-                }
+        if let Source::Category { codes, .. } = &feature.source {
+            for lane in alive {
+                let code = self.category_code(feature, codes, value(lane));
+                out[lane * width] = self.or_refuse(lane, code);
+            }
+        } else {
+            for lane in alive {
+                out[lane * width] = self.element(feature, lane, value(lane));
             }
         }
     }
@@ -232,32 +293,54 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     fn element<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, value: Scalar<'_>) -> E {
         match E::cast(value) {
             Some(element) if !is_nan(value) => element,
-            nan => self.null_or_nan(feature, lane, nan),
+            cast => self.null_or_nan(feature, lane, cast),
         }
     }
 
-    /// The element for null, or for a NaN that has been cast to `nan`.
+    /// The element for a value that is null or NaN, which may refuse its row. `cast` is the result of casting
+    /// the value: `None` for null, and `Some` for NaN.
     #[cold]
     #[inline(never)]
-    fn null_or_nan<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, nan: Option<E>) -> E {
-        match nan {
-            _ if !self.refusals.alive.contains(lane) => E::default(),
-            None => self.or_refuse(lane, self.null(feature)),
-            Some(_) if self.binding.nan == Nan::Reject => self.or_refuse(lane, Err(self.nan(feature))),
-            Some(nan) => nan,
+    fn null_or_nan<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, cast: Option<E>) -> E {
+        // The fast path also reads the rows that are refused already. They need no second error.
+        if !self.refusals.alive.contains(lane) {
+            return E::default();
+        }
+
+        let element = match cast {
+            None => self.null_element(feature),
+            Some(_) if self.binding.nan == Nan::Reject => Err(self.nan_error(feature)),
+            Some(nan) => Ok(nan),
+        };
+        self.or_refuse(lane, element)
+    }
+
+    /// Returns the element, or refuses the lane's row with the error and returns a placeholder.
+    fn or_refuse<E: Element>(&mut self, lane: usize, element: Result<E>) -> E {
+        match element {
+            Ok(element) => element,
+            Err(error) => {
+                self.refusals.add(lane, error);
+                E::default()
+            }
         }
     }
 
-    fn or_refuse<E: Element>(&mut self, lane: usize, element: Result<E>) -> E {
-        element.map_err(|error| self.refusals.add(lane, error)).unwrap_or_default()
-    }
+    /// The element for the value of a categorical feature.
+    fn category_code<E: Element>(
+        &self,
+        feature: &FeaturePlan,
+        codes: &Codes,
+        value: Scalar<'_>,
+    ) -> Result<E> {
+        if value.is_null() || is_nan(value) {
+            return self.null_element(feature);
+        }
 
-    /// The code of a category: an integer up to 2^24, which floats hold exactly.
-    fn category<E: Element>(&self, feature: &FeaturePlan, codes: &Codes, value: Scalar<'_>) -> Result<E> {
         match codes.of(value) {
-            _ if value.is_null() || is_nan(value) => self.null(feature),
+            // A code is an integer up to 2^24, which an `f32` holds exactly.
             Some(code) => Ok(E::from_f32(code as f32)),
-            None if codes.unseen_is_missing => self.null(feature),
+            None if codes.unseen_is_missing => self.null_element(feature),
             None => Err(Error::invalid(format!(
                 "the feature `{}` is {value}, a category that the model does not know",
                 feature.name
@@ -266,8 +349,10 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         }
     }
 
+    /// Writes a feature that is a vector, for each row that has not been refused. `value` gives the vector of
+    /// a lane, or null.
     #[inline(never)]
-    fn vectors<'v, E: Element>(
+    fn write_vectors<'v, E: Element>(
         &mut self,
         feature: &FeaturePlan,
         out: &mut [E],
@@ -280,65 +365,87 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                 Scalar::Vector(vector)
                     if self.binding.nan == Nan::Reject
                         && vector.iter().any(f32::is_nan)
-                        && let Some(error) = self.nan_in_vector(feature) =>
+                        && let Some(error) = self.nan_in_vector_error(feature) =>
                 {
                     self.refusals.add(lane, error);
                 }
                 Scalar::Vector(vector) => {
-                    out.iter_mut().zip(vector.iter()).for_each(|(out, element)| *out = E::from_f32(element))
+                    for (target, element) in out.iter_mut().zip(vector.iter()) {
+                        *target = E::from_f32(element);
+                    }
                 }
                 _ if self.plan.null == NullPolicy::Nan => out.fill(E::from_f32(f32::NAN)),
                 _ => {
-                    let error = self.incomplete_vector(feature, "is null", "write a vector; a sequence is null until its window has `n` events, unless it has a `pad`");
+                    let remedy = "write a vector; a sequence is null until its window has `n` events, unless \
+                                  it has a `pad`";
+                    let error = self.incomplete_vector_error(feature, "is null", remedy);
                     self.refusals.add(lane, error);
                 }
             }
         }
     }
 
-    /// The refusal of a vector with NaN. In a sequence NaN stands for null, so an input that takes nulls
-    /// takes it. Without a binding, any vector may be a copy of a sequence.
+    /// The error for a vector that contains NaN although NaN is refused, or `None` if the vector passes after
+    /// all.
+    ///
+    /// A *sequence* is a rolling feature with a value of each recent event. In it NaN stands for null, so it
+    /// passes if the input takes nulls.
     #[cold]
-    fn nan_in_vector(&self, feature: &FeaturePlan) -> Option<Error> {
-        let is_sequence = |at| self.binding.sequences.contains(&at);
-        if self.binding.is_bound() && !feature.source.columns().into_iter().any(is_sequence) {
-            return Some(self.nan(feature));
+    fn nan_in_vector_error(&self, feature: &FeaturePlan) -> Option<Error> {
+        // A plan without a binding does not know where its rows come from, so any vector may be a copy of a
+        // sequence.
+        let may_be_sequence = !self.binding.is_bound()
+            || feature.source.columns().iter().any(|column| self.binding.sequences.contains(column));
+        if !may_be_sequence {
+            return Some(self.nan_error(feature));
         }
+        if self.plan.null == NullPolicy::Nan {
+            return None;
+        }
+
         let remedy = "give it a number, in a sequence with `coalesce` under `of`";
-        (self.plan.null != NullPolicy::Nan)
-            .then(|| self.incomplete_vector(feature, "has an element that is NaN", remedy))
+        Some(self.incomplete_vector_error(feature, "has an element that is NaN", remedy))
     }
 
     #[cold]
-    fn incomplete_vector(&self, feature: &FeaturePlan, fault: &str, remedy: &str) -> Error {
+    fn incomplete_vector_error(&self, feature: &FeaturePlan, fault: &str, remedy: &str) -> Error {
         Error::invalid(format!("the feature `{}` {fault}", feature.name))
             .hint(format!("the model `{}` takes no nulls: {remedy}", self.binding.model.name))
     }
 
+    /// The element that the model takes in place of null, or an error if it takes no nulls.
     #[cold]
-    fn null<E: Element>(&self, feature: &FeaturePlan) -> Result<E> {
+    fn null_element<E: Element>(&self, feature: &FeaturePlan) -> Result<E> {
         if let Some(missing) = self.plan.missing.as_deref().and_then(E::from_text) {
             return Ok(missing);
         }
-        let nothing = if self.plan.kind == ElementKind::Str { "''" } else { "0" };
-        match (self.plan.null, E::NAN) {
-            (NullPolicy::Nan, Some(nan)) => Ok(nan),
-            _ if !self.binding.is_bound() || self.plan.kind == ElementKind::Bytes => Err(self.required(feature, "null")),
-            _ => Err(Error::invalid(format!("the feature `{}` is null", feature.name))
-                .hint(format!("the model `{}` takes no nulls: write a value, or give the binding `{}` an expression such as `coalesce({}, {nothing})`", self.binding.model.name, self.binding.name, feature.name))),
+        if let (NullPolicy::Nan, Some(nan)) = (self.plan.null, E::NAN) {
+            return Ok(nan);
         }
+
+        // The usual hint is to use `coalesce` in the binding. It does not help without a binding, or for an
+        // image.
+        if !self.binding.is_bound() || self.plan.kind == ElementKind::Bytes {
+            return Err(self.required_error(feature, "null"));
+        }
+        let nothing = if self.plan.kind == ElementKind::Str { "''" } else { "0" };
+        Err(Error::invalid(format!("the feature `{}` is null", feature.name)).hint(format!(
+            "the model `{}` takes no nulls: write a value, or give the binding `{}` an expression such as \
+             `coalesce({}, {nothing})`",
+            self.binding.model.name, self.binding.name, feature.name
+        )))
     }
 
     #[cold]
-    fn required(&self, feature: &FeaturePlan, found: &str) -> Error {
+    fn required_error(&self, feature: &FeaturePlan, found: &str) -> Error {
         Error::invalid(format!("the feature `{}` is {found}", feature.name))
             .hint(format!("the model `{}` needs a value for it", self.binding.model.name))
     }
 
     #[cold]
-    fn nan(&self, feature: &FeaturePlan) -> Error {
+    fn nan_error(&self, feature: &FeaturePlan) -> Error {
         if !self.binding.is_bound() {
-            return self.required(feature, "NaN");
+            return self.required_error(feature, "NaN");
         }
         Error::invalid(format!("the feature `{}` is NaN", feature.name)).hint(format!(
             "the binding `{}` refuses NaN: write a number, or set `nan = \"pass\"`",
@@ -347,23 +454,24 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     }
 }
 
-/// Casts a primitive column into every `width`-th element. Returns the lanes that it leaves out, whose values
-/// are null or NaN.
+/// Casts a primitive column into every `width`-th element of `out`. Returns the lanes that it skips, whose
+/// values are null or NaN.
 #[inline(always)]
 fn copy_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> LaneMask {
-    let mut unusual = LaneMask::default();
+    let mut skipped = LaneMask::default();
     slot.scan(
         rows.iter().enumerate().map(|(lane, row)| (row.cells, lane)),
         #[inline(always)]
         |lane, value| match E::cast(value) {
             Some(element) if !is_nan(value) => out[lane * width] = element,
-            _ => unusual.insert(lane),
+            _ => skipped.insert(lane),
         },
     );
-    unusual
+    skipped
 }
 
-/// Not inlined, so that the loop keeps its variables in registers.
+/// [`copy_column`] for a chunk of many rows. It is not inlined, so that the loop keeps its variables in
+/// registers.
 #[inline(never)]
 fn copy_long_column<E: Element>(slot: Slot, rows: &[BatchRow<'_>], out: &mut [E], width: usize) -> LaneMask {
     copy_column(slot, rows, out, width)

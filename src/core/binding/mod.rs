@@ -1,9 +1,16 @@
 //! PURE: bindings, compiled for one version of the catalog.
 //!
-//! A binding scores the rows of a map with a model. [`compile`] resolves the names in a binding file to
-//! positions, once: the column or expression for each element of the model's inputs, and the output element
-//! for each score column. [`Compiled::gather_all`] appends the features of rows to a batch ([`Features`])
-//! without any look-up by name. The results are [`Scores`]. A [`Decider`] has the binding's rules.
+//! A binding says: when a row of this map is written, score it with this model, and store the results in
+//! these columns. It may also have rules that turn the row and its scores into a decision, and may store the
+//! reasons for a score.
+//!
+//! - [`compile`] resolves the names in a binding to positions, once: the column or expression for each
+//!   element of the model's inputs, and the output element for each score column. The result is a
+//!   [`Compiled`].
+//! - [`Compiled::gather_all`] appends the features of rows to a batch ([`Features`]) without any look-up by
+//!   name. The node runs the model on that batch, and the results are [`Scores`].
+//! - A [`Decider`] evaluates the binding's rules, and a [`ReasonsPlan`] selects the rows that get reasons.
+//! - [`admit()`] refuses a change of the catalog after which a binding would no longer compile.
 
 mod admit;
 mod adverse;

@@ -1,7 +1,8 @@
-//! Features and scores as drift monitoring sees them.
+//! Converts the features and scores of a row into the numbers and categories that drift monitoring counts.
 //!
-//! The values are read before nulls are replaced and categories encoded. In a model's input, an unseen
-//! category may look like null, and a row that the model refuses does not appear at all.
+//! The features are read from the row, before nulls are replaced and categories encoded. The model's input
+//! would hide too much: there an unseen category may look like null, and a row that the model refuses does
+//! not appear at all.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use super::{
     compiled::Source,
 };
 
-/// The rest of a longer category is replaced by a hash.
+/// The number of characters of a category that are kept. The rest of a longer one is replaced by a hash.
 const MAX_CATEGORY_CHARS: usize = 64;
 
 /// One feature or score of one row.
@@ -25,8 +26,8 @@ const MAX_CATEGORY_CHARS: usize = 64;
 pub enum Observation {
     /// Null, NaN, or the result of an expression or a model that failed.
     Null,
-    /// A number, the Euclidean norm of a vector, or the bytes of an image. In 32 bits, 0.1 is the same from a
-    /// file and from any column.
+    /// A number, the Euclidean norm of a vector, or the size of an image in bytes. It has only 32 bits, so
+    /// that 0.1 is the same number whether it comes from a file, an `f32` column or an `f64` column.
     Number(f32),
     /// A text, a value that the model knows by a code, or a predicted class.
     Category(String),
@@ -35,8 +36,8 @@ pub enum Observation {
 impl From<&Score> for Observation {
     fn from(score: &Score) -> Self {
         let convert = match score.value {
-            ScoreValue::F32(_) | ScoreValue::F64(_) | ScoreValue::Vector(_) => number,
-            _ => text,
+            ScoreValue::F32(_) | ScoreValue::F64(_) | ScoreValue::Vector(_) => as_number,
+            _ => as_text,
         };
         convert(score.value.scalar()).unwrap_or(Observation::Null)
     }
@@ -46,19 +47,34 @@ impl Compiled {
     /// The features of a row in the model's order, and then its `scores` in the order of
     /// [`Compiled::outputs`]. `scores` is empty if the model refused the row.
     pub fn observe(&self, row: &RowRef<'_>, key: &Key, scores: &[Score]) -> Vec<Observation> {
-        let steps = &StepBudget::for_row();
-        let features = self.inputs.iter().flat_map(|input| {
-            let convert = if input.kind == ElementKind::Str { text } else { number };
-            input.features.iter().map(move |feature| read(&feature.source, row, key, steps, convert))
-        });
-        let scores = (0..self.outputs.len()).map(|at| scores.get(at).map(Observation::from));
-        features.chain(scores).map(|value| value.unwrap_or(Observation::Null)).collect()
+        let steps = StepBudget::for_row();
+        let features: usize = self.inputs.iter().map(|input| input.features.len()).sum();
+        let mut observations = Vec::with_capacity(features + self.outputs.len());
+
+        for input in &self.inputs {
+            for feature in &input.features {
+                let convert: fn(Scalar<'_>) -> Option<Observation> = match feature.source {
+                    Source::Category { .. } => as_coded_category,
+                    _ if input.kind == ElementKind::Str => as_text,
+                    _ => as_number,
+                };
+                let observation = feature.source.read(row, key, &steps, convert).flatten();
+                observations.push(observation.unwrap_or(Observation::Null));
+            }
+        }
+
+        for output in 0..self.outputs.len() {
+            observations.push(scores.get(output).map_or(Observation::Null, Observation::from));
+        }
+        observations
     }
 
-    /// The names of the features that are periodic functions of timestamps.
+    /// The names of the features that are periodic functions of timestamps, such as the hour of the day.
+    /// Their distribution changes by design, so that is no drift.
     pub fn periodic_features(&self, columns: &Periodicity) -> BTreeSet<String> {
         let features = self.inputs.iter().flat_map(|input| &input.features);
-        features.filter(|it| is_periodic(&it.source, columns)).map(|it| it.name.to_string()).collect()
+        let periodic = features.filter(|feature| is_periodic(&feature.source, columns));
+        periodic.map(|feature| feature.name.to_string()).collect()
     }
 }
 
@@ -70,20 +86,8 @@ fn is_periodic(source: &Source, columns: &Periodicity) -> bool {
     }
 }
 
-type Convert = fn(Scalar<'_>) -> Option<Observation>;
-
-fn read(
-    source: &Source,
-    row: &RowRef<'_>,
-    key: &Key,
-    steps: &StepBudget,
-    convert: Convert,
-) -> Option<Observation> {
-    let convert = if matches!(source, Source::Category { .. }) { coded } else { convert };
-    source.read(row, key, steps, convert)?
-}
-
-fn number(value: Scalar<'_>) -> Option<Observation> {
+/// Observes a value as a number. Returns `None` for null and NaN.
+fn as_number(value: Scalar<'_>) -> Option<Observation> {
     let number = match value {
         Scalar::Vector(vector) => vector.iter().map(|element| element * element).sum::<f32>().sqrt(),
         Scalar::Bytes(bytes) => bytes.len() as f32,
@@ -92,19 +96,24 @@ fn number(value: Scalar<'_>) -> Option<Observation> {
     (!number.is_nan()).then_some(Observation::Number(number))
 }
 
-fn text(value: Scalar<'_>) -> Option<Observation> {
+/// Observes a value as the category of its text. Returns `None` for null.
+fn as_text(value: Scalar<'_>) -> Option<Observation> {
     let text = String::cast(value)?;
-    Some(Observation::Category(match text.char_indices().nth(MAX_CATEGORY_CHARS) {
+    let category = match text.char_indices().nth(MAX_CATEGORY_CHARS) {
         Some((end, _)) => format!("{}..{:016x}", &text[..end], xxh3_64(text.as_bytes())),
         None => text,
-    }))
+    };
+    Some(Observation::Category(category))
 }
 
-/// For a code, `1`, `1.0` and `true` are the same category.
-fn coded(value: Scalar<'_>) -> Option<Observation> {
+/// Observes a value that the model knows by a code. `1`, `1.0` and `true` have the same code, so they become
+/// the same category.
+fn as_coded_category(value: Scalar<'_>) -> Option<Observation> {
+    if is_nan(value) {
+        return None;
+    }
     match value {
-        _ if is_nan(value) => None,
-        Scalar::Str(_) | Scalar::I64(_) => text(value),
+        Scalar::Str(_) | Scalar::I64(_) => as_text(value),
         _ => Some(Observation::Category(value.as_f64()?.to_string())),
     }
 }

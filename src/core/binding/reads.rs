@@ -1,4 +1,8 @@
-//! The read set of a binding: the columns that its scores depend on.
+//! The read set of a binding: the columns that its stored scores depend on.
+//!
+//! A write keeps a row's score unless it changes one of these columns (protocol rule 57). A score outlives
+//! the model version that computed it, and versions may have different features. So the set records, for each
+//! column, the versions that read it.
 
 use std::ops::RangeInclusive;
 
@@ -17,38 +21,41 @@ impl ReadSet {
         self.0.extend(columns.into_iter().map(|column| (column, versions.clone())));
     }
 
-    /// Whether it has one of some columns, with versions that `counts` accepts.
+    /// Whether a column that `is_among` accepts is read by a range of versions that `is_relevant` accepts.
     pub(super) fn has_any(
         &self,
-        counts: impl Fn(&RangeInclusive<u32>) -> bool,
+        is_relevant: impl Fn(&RangeInclusive<u32>) -> bool,
         is_among: impl Fn(usize) -> bool,
     ) -> bool {
-        self.0.iter().any(|(column, versions)| counts(versions) && is_among(*column))
+        self.0.iter().any(|(column, versions)| is_relevant(versions) && is_among(*column))
     }
 }
 
 /// The columns that the binding reads now, or has read with another version of its model.
 pub(super) fn plan(binding: &Binding, inputs: &[InputPlan], schema: &Schema) -> ReadSet {
-    let mut former = binding.read_by.clone();
+    let mut unresolved = binding.read_by.clone();
     let mut reads = ReadSet::default();
     for feature in inputs.iter().flat_map(|input| &input.features) {
-        let Some(versions) = former.remove(&*feature.name) else { continue };
+        let Some(versions) = unresolved.remove(&*feature.name) else { continue };
         reads.add(feature.source.columns(), &versions);
     }
-    // Only features of the present version can have an expression, so the others were columns.
-    for (name, versions) in &former {
+
+    // The remaining features are those of other versions. Only features of the present version can have an
+    // expression, so each of these was read from the column of its name.
+    for (name, versions) in &unresolved {
         reads.add(schema.column(name), versions);
     }
     reads
 }
 
 impl Compiled {
-    /// Whether one of some columns is read by model versions that `counts` accepts.
+    /// Whether a column that `is_among` accepts is read by a range of model versions that `is_relevant`
+    /// accepts.
     pub fn reads_any(
         &self,
-        counts: impl Fn(&RangeInclusive<u32>) -> bool,
+        is_relevant: impl Fn(&RangeInclusive<u32>) -> bool,
         is_among: impl Fn(usize) -> bool,
     ) -> bool {
-        self.reads.has_any(counts, is_among)
+        self.reads.has_any(is_relevant, is_among)
     }
 }

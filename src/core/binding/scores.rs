@@ -1,4 +1,5 @@
-//! The results of scoring.
+//! The results of scoring a row: the values that a model has computed, on their way into the row's score
+//! columns.
 
 use std::sync::Arc;
 

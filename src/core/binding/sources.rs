@@ -1,4 +1,8 @@
-//! Resolves the `[features]` of a binding file.
+//! Finds the [`Source`] of each feature of a model: the column or the expression that gives its values.
+//!
+//! A binding may list an expression for a feature under `[features]`. Any other feature is read from the
+//! column of the same name. In both cases, the type of the values must suit the elements of the model's
+//! input.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,59 +16,78 @@ use super::{
     compiled::{FeaturePlan, Source},
 };
 
-/// Plans a feature whose values come from `source`.
+/// Plans a feature of an input whose elements have the type `element_kind`.
+///
+/// `find_source` finds the feature's values. If the feature has `categories`, the model gets the codes of
+/// those values.
 pub(super) fn plan(
     name: &str,
-    element: ElementKind,
+    element_kind: ElementKind,
     categories: Option<&Categories>,
-    source: impl FnOnce(Element<'_>) -> Result<Source>,
+    find_source: impl FnOnce(Element<'_>) -> Result<Source>,
 ) -> Result<FeaturePlan> {
     let codes = categories.map(Codes::new);
-    let source = source(Element { kind: element, codes: codes.as_ref() });
-    let source = source.map_err(|error| error.within(format_args!("feature `{name}`")))?;
+    let element = Element { kind: element_kind, codes: codes.as_ref() };
+    let values = find_source(element).map_err(|error| error.within(format_args!("feature `{name}`")))?;
+
     let source = match codes {
-        Some(codes) => Source::Category { of: Box::new(source), codes: Arc::new(codes) },
-        None => source,
+        Some(codes) => Source::Category { of: Box::new(values), codes: Arc::new(codes) },
+        None => values,
     };
     Ok(FeaturePlan { name: Arc::from(name), source })
 }
 
-/// Finds the source of a binding's feature: its expression, or the column of the same name.
+/// Finds the values of a binding's feature: its entry in `expressions`, or else the column of the same name.
 pub(super) fn find(
     name: &str,
     element: Element<'_>,
     expressions: &BTreeMap<String, String>,
-    (key, schema): (Option<KeyKind>, &Schema),
+    key_kind: Option<KeyKind>,
+    schema: &Schema,
 ) -> Result<Source> {
-    match expressions.get(name).map(|text| text.trim()) {
-        // The name of another column is no expression, and needs no quotes.
-        Some(text) if schema.column(text).is_none() => expression(text, element, key, schema),
-        text => column(text.unwrap_or(name), element, schema),
+    let Some(text) = expressions.get(name) else { return from_column(name, element, schema) };
+
+    // The name of another column is not parsed, so it needs no quotes even if it is no SQL identifier.
+    let text = text.trim();
+    if schema.column(text).is_some() {
+        return from_column(text, element, schema);
     }
+    from_text(text, element, key_kind, schema)
 }
 
-/// The source that evaluates an expression, or reads the column that it is.
-pub(super) fn compiled(expression: Expr, element: Element<'_>, schema: &Schema) -> Result<Source> {
+/// Plans an expression that is already parsed, as an argument of `predict` in a query is. If it is just a
+/// column, that column is read directly.
+pub(super) fn from_parsed(expression: Expr, element: Element<'_>, schema: &Schema) -> Result<Source> {
     let column = expression.as_column();
-    match (column, column.map(|at| schema.columns()[at].kind).or(expression.kind())) {
-        (_, Some(kind)) if !element.takes(kind) && !element.takes_vector(kind) => {
-            Err(misfit(format_args!("`{}`", expression.text()), kind, element))
-        }
-        (Some(column), Some(Kind::Vector(len))) => Ok(Source::Vector { column, len: len as usize }),
-        (Some(column), _) => Ok(Source::Column(column)),
-        (None, _) => Ok(Source::Expression(Arc::new(expression))),
+    let kind = match column {
+        Some(column) => Some(schema.columns()[column].kind),
+        None => expression.kind(),
+    };
+    if let Some(kind) = kind
+        && !element.takes(kind)
+        && !element.takes_vector(kind)
+    {
+        return Err(wrong_type(format_args!("`{}`", expression.text()), kind, element));
     }
+
+    Ok(match (column, kind) {
+        (Some(column), Some(Kind::Vector(len))) => Source::Vector { column, len: len as usize },
+        (Some(column), _) => Source::Column(column),
+        (None, _) => Source::Expression(Arc::new(expression)),
+    })
 }
 
-fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
-    let at = schema.require(name)?;
-    check_visible(at, schema)?;
-    match schema.columns()[at].kind {
-        kind if element.takes(kind) => Ok(Source::Column(at)),
+/// Plans to read the column `name`.
+fn from_column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
+    let column = schema.require(name)?;
+    check_visible(column, schema)?;
+
+    match schema.columns()[column].kind {
+        kind if element.takes(kind) => Ok(Source::Column(column)),
         kind @ Kind::Vector(len) if element.takes_vector(kind) => {
-            Ok(Source::Vector { column: at, len: len as usize })
+            Ok(Source::Vector { column, len: len as usize })
         }
-        kind => Err(misfit(format_args!("the column `{name}`"), kind, element)
+        kind => Err(wrong_type(format_args!("the column `{name}`"), kind, element)
             .detail(ErrorDetail::ColumnType(name.to_owned()))
             .hint(format!(
                 "give the feature an expression that makes it {}, under [features]",
@@ -73,14 +96,18 @@ fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
     }
 }
 
-fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &Schema) -> Result<Source> {
-    let expression = Expr::parse(text, &Scope::feature(schema, key))?;
-    expression.columns().try_for_each(|column| check_visible(column, schema))?;
+/// Parses and plans the expression `text`.
+fn from_text(text: &str, element: Element<'_>, key_kind: Option<KeyKind>, schema: &Schema) -> Result<Source> {
+    let expression = Expr::parse(text, &Scope::feature(schema, key_kind))?;
+    for column in expression.columns() {
+        check_visible(column, schema)?;
+    }
+
     match expression.kind() {
         Some(kind) if element.takes(kind) || element.takes_vector(kind) => {
             Ok(Source::Expression(Arc::new(expression)))
         }
-        Some(kind) => Err(misfit(format_args!("`{text}`"), kind, element)),
+        Some(kind) => Err(wrong_type(format_args!("`{text}`"), kind, element)),
         None => Err(Error::invalid(format!("`{text}` is always null"))),
     }
 }
@@ -89,18 +116,22 @@ fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &S
 #[derive(Clone, Copy)]
 pub(super) struct Element<'a> {
     kind: ElementKind,
-    /// The codes that stand for its values.
+    /// The codes of its categories, if the feature is categorical.
     codes: Option<&'a Codes>,
 }
 
 impl Element<'_> {
-    /// Whether it takes the values of a column type: they have codes, or can be cast.
+    /// Whether the element takes single values of this type: they have codes, or can be cast.
     fn takes(self, kind: Kind) -> bool {
         if let Some(codes) = self.codes {
             return codes.fit(kind);
         }
+        if self.kind == ElementKind::Bytes {
+            return kind == Kind::Bytes;
+        }
+
         match kind {
-            _ if self.kind == ElementKind::Bytes => kind == Kind::Bytes,
+            // These can also become texts, because each value has only one spelling.
             Kind::Bool | Kind::I32 | Kind::I64 => true,
             Kind::F32 | Kind::F64 | Kind::Timestamp => self.kind != ElementKind::Str,
             Kind::Str => self.kind == ElementKind::Str,
@@ -108,13 +139,14 @@ impl Element<'_> {
         }
     }
 
-    /// Whether the type is a vector, whose elements can fill it and the next ones.
+    /// Whether the type is a vector that can fill this element and the next ones.
     fn takes_vector(self, kind: Kind) -> bool {
         matches!(kind, Kind::Vector(_))
             && !matches!(self.kind, ElementKind::Str | ElementKind::Bytes)
             && self.codes.is_none()
     }
 
+    /// The type that the element takes, for error messages.
     fn wanted(self) -> &'static str {
         match self.codes {
             Some(codes) => codes.kind(),
@@ -125,11 +157,12 @@ impl Element<'_> {
     }
 }
 
-fn misfit(what: std::fmt::Arguments<'_>, kind: Kind, element: Element<'_>) -> Error {
+/// The error for a column or an expression of a type that the element does not take.
+fn wrong_type(what: std::fmt::Arguments<'_>, kind: Kind, element: Element<'_>) -> Error {
     Error::invalid(format!("{what} is {kind}, not {}", element.wanted()))
 }
 
-/// Refuses the grid's own columns as features.
+/// Refuses the hidden columns, which the grid keeps for itself, as features.
 fn check_visible(column: usize, schema: &Schema) -> Result<()> {
     let column = &schema.columns()[column];
     if column.name == CREATED {
@@ -144,7 +177,7 @@ fn check_visible(column: usize, schema: &Schema) -> Result<()> {
 }
 
 impl Source {
-    /// The expression that it evaluates.
+    /// The expression that computes the feature, unless it is read from a column.
     pub(super) fn expression(&self) -> Option<&Expr> {
         match self {
             Source::Column(_) | Source::Vector { .. } => None,
@@ -153,7 +186,7 @@ impl Source {
         }
     }
 
-    /// The columns that it reads.
+    /// The columns that the feature reads.
     pub(super) fn columns(&self) -> Vec<usize> {
         match self {
             Source::Column(column) | Source::Vector { column, .. } => vec![*column],
@@ -164,7 +197,7 @@ impl Source {
 }
 
 impl FeaturePlan {
-    /// Elements per row.
+    /// The number of elements that the feature fills in each row of its input.
     pub(super) fn width(&self) -> usize {
         match &self.source {
             Source::Vector { len, .. } => *len,

@@ -1,4 +1,8 @@
-//! Plans without a binding: rows are scored as a binding would score them, and the scores are not stored.
+//! Plans for running a model without a binding, as in a `Predict` call or in `predict(..)` of a query.
+//!
+//! Such a plan is an ordinary [`Compiled`], so its rows are checked and converted exactly as those of a
+//! binding are. It belongs to no map and its scores are not stored, so the fields that concern writes hold
+//! placeholders.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +20,7 @@ use super::{
     sources,
 };
 
-/// The catalog counts bindings from 1.
+/// The id of a plan without a binding. The catalog counts bindings from 1.
 const UNBOUND: BindingId = BindingId(0);
 
 impl Compiled {
@@ -24,16 +28,20 @@ impl Compiled {
     /// outputs, in the model's order, with integers as `i64`. NaN passes if the model takes missing numbers
     /// everywhere.
     ///
-    /// Errors: a feature without a column, or with one of the wrong type.
+    /// # Errors
+    /// A feature has no column, or one of the wrong type.
     pub fn unbound(schema: &Schema, model: &ModelVersion) -> Result<Compiled> {
-        let inputs = model.inputs.iter().map(|input| plan_input(input, &BTreeMap::new(), (None, schema)));
-        Ok(Compiled::without_binding(schema, model, inputs.collect::<Result<_>>()?, OutputPlan::all(model)))
+        let no_expressions = BTreeMap::new();
+        let inputs = model.inputs.iter().map(|input| plan_input(input, &no_expressions, None, schema));
+        let inputs = inputs.collect::<Result<_>>()?;
+        Ok(Compiled::without_binding(schema, model, inputs, OutputPlan::all(model)))
     }
 
-    /// Plans a call of `predict`. `features` has an expression over `schema` for each feature, in the model's
-    /// order.
+    /// Plans a call of `predict` in a query. `features` has an expression over `schema` for each feature, in
+    /// the model's order.
     ///
-    /// Errors: a feature of the wrong type or length.
+    /// # Errors
+    /// A feature has the wrong type or length.
     pub(crate) fn for_query(
         schema: &Schema,
         model: &ModelVersion,
@@ -41,13 +49,15 @@ impl Compiled {
         outputs: Vec<OutputPlan>,
     ) -> Result<Compiled> {
         let mut expressions = features.iter().map(|(_, expression)| expression);
-        let inputs = model.inputs.iter().map(|input| {
-            plan_input_with(input, schema, |_, element| {
+        let mut inputs = Vec::new();
+        for input in &model.inputs {
+            let plan = plan_input_with(input, schema, |_name, element| {
                 let expression = expressions.next().ok_or_else(|| Error::internal("it has no expression"))?;
-                sources::compiled(expression.clone(), element, schema)
-            })
-        });
-        Ok(Compiled::without_binding(schema, model, inputs.collect::<Result<_>>()?, outputs))
+                sources::from_parsed(expression.clone(), element, schema)
+            })?;
+            inputs.push(plan);
+        }
+        Ok(Compiled::without_binding(schema, model, inputs, outputs))
     }
 
     fn without_binding(
@@ -56,9 +66,13 @@ impl Compiled {
         inputs: Vec<InputPlan>,
         outputs: Vec<OutputPlan>,
     ) -> Compiled {
+        // There is no `nan` setting to follow, so NaN passes if every numeric input takes it for a missing
+        // value.
         let takes_nan = |input: &InputSignature| {
             input.null == NullPolicy::Nan || matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
         };
+        let nan = if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject };
+
         Compiled {
             id: UNBOUND,
             revision: 0,
@@ -69,7 +83,7 @@ impl Compiled {
             mode: Mode::Sync,
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,
-            nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
+            nan,
             outputs,
             score_inputs: Vec::new(),
             sequences: Vec::new(),
@@ -80,14 +94,15 @@ impl Compiled {
         }
     }
 
-    /// Whether it was compiled from a binding, which errors may then refer to.
+    /// Whether the plan was compiled from a binding, which error messages may then refer to.
     pub fn is_bound(&self) -> bool {
         self.id != UNBOUND
     }
 }
 
 impl OutputPlan {
-    /// One element in its own type, or a vector.
+    /// Plans to store the value at `location` in `column`: one element in the type of its output, or a
+    /// vector.
     pub fn at(column: usize, location: Location, model: &ModelVersion) -> Self {
         let Location { output, element, is_complement, vector_len } = location;
         let kind = vector_len.map_or(model.outputs[output].kind.column_kind(), Kind::Vector);

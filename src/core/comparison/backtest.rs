@@ -1,4 +1,13 @@
-//! A compiled backtest: its sides, the stored rows that it takes, and their labels.
+//! A backtest: runs a revision of a binding on the stored rows of its map, and compares the results with a
+//! baseline.
+//!
+//! By default the baseline is what was *served*: the scores and decisions that writes have stored in the
+//! rows. With the baseline `stable`, the binding's stable revision is run again instead. If the user gives a
+//! label, both sides are also judged against that ground truth.
+//!
+//! The nodes pass each stored row to [`Backtest::select`], which leaves out the rows that would make the
+//! comparison unfair, and counts them by cause. They run the models on the others. One node adds up the
+//! results, and calls [`Backtest::report`].
 
 use std::sync::Arc;
 
@@ -14,34 +23,38 @@ use embergrid_types::{Error, KeyRef, Result, Timestamp, shown_name};
 
 use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
 use crate::{
-    binding::preview,
+    binding::{Decider, preview},
     filter::{RowFilter, read_scanned},
     partition::MapView,
     store::Record,
 };
 
+/// The score from which a row counts as predicted positive, unless the user sets another.
 const DEFAULT_THRESHOLD: f64 = 0.5;
 
 /// A backtest, compiled for one version of the catalog.
 #[derive(Debug)]
 pub struct Backtest {
-    /// Its sides.
+    /// The baseline and the revision under test.
     pub pairing: Pairing,
     /// The stable revision, which owns the stored scores.
     stable: Contender,
-    /// The binding's candidate, if it [matches](matches_canary) the revision under test.
+    /// The binding's candidate, if it [matches](matches_canary) the revision under test. The rows that it has
+    /// served as a canary are no baseline for that revision.
     canary: Option<Contender>,
     filter: RowFilter,
     label: Option<Label>,
     /// The column of the rows' time, and the time before which they may be training data.
     trained: Option<(usize, Timestamp)>,
+    /// The warnings for the report that are known before any row is read.
     warnings: Vec<String>,
 }
 
-/// The ground truth, and the score that it judges.
+/// The ground truth, and the score that is judged against it.
 #[derive(Debug)]
 struct Label {
     is_positive: Predicate,
+    /// The column of the score. Without a numeric score, only decisions are judged.
     score: Option<usize>,
     threshold: f64,
 }
@@ -57,63 +70,70 @@ impl Backtest {
         let map = catalog.map(&catalog.binding(name)?.spec.map)?;
         let view = Arc::new(MapView::compile(catalog, map)?);
         let stable = Contender::new(&view, name);
-        let (candidate, is_canary) = candidate(catalog, &view, name, options)?;
+        let Tested { candidate, is_canary } = revision_under_test(catalog, &view, name, options)?;
+
         let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
         let sum = options.sum.as_deref().map(|name| summed_column(schema, &candidate, name)).transpose();
         let pairing = Pairing {
             schema: schema.clone(),
             sum: sum.map_err(|error| error.within("sum"))?,
-            baseline: (options.baseline == Baseline::Stable).then(|| stable.clone()),
+            baseline: if options.baseline == Baseline::Stable { Some(stable.clone()) } else { None },
             candidate,
             name: name.to_owned(),
             is_live: false,
         };
+
         let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
             .map_err(|error| error.within("where"))?;
         let label = Label::compile(&pairing, map, options, now)?;
-        let canary = Pairing::live(&view).filter(|_| is_canary).map(|live| live.candidate);
-        let mut backtest =
-            Backtest { pairing, stable, canary, filter, label, trained: None, warnings: Vec::new() };
-        if backtest.pairing.candidate.revision == backtest.stable.revision {
-            backtest.warnings.push("the binding has no candidate: its stable revision was tested".to_owned());
+        let canary = if is_canary { Pairing::live(&view).map(|live| live.candidate) } else { None };
+
+        let mut warnings = Vec::new();
+        if pairing.candidate.revision == stable.revision {
+            warnings.push("the binding has no candidate: its stable revision was tested".to_owned());
         }
+
+        let mut backtest = Backtest { pairing, stable, canary, filter, label, trained: None, warnings };
         backtest.exclude_training_rows(catalog, map)?;
         Ok(backtest)
     }
 
-    /// Leaves out the rows that either model may have seen, because they would flatter it.
+    /// Leaves out the rows that either model may have been trained on, because they would flatter it.
     fn exclude_training_rows(&mut self, catalog: &Catalog, map: &Map) -> Result<()> {
-        let mut latest = None;
+        let mut latest_end = None;
         for binding in self.stable.binding.iter().chain(&self.pairing.candidate.binding) {
             let version = catalog.model_version(&binding.model.name, binding.model.version)?;
             let end = version.training.end()?;
-            latest = latest.max(end);
+            latest_end = latest_end.max(end);
             if end.is_none() {
                 let model = format!("{}@{}", version.name, version.version);
                 self.warnings
                     .push(format!("{model} has no `trained_until`: the rows may include its training data"));
             }
         }
+        // Both sides have the same model if only their rules differ.
         self.warnings.dedup();
-        self.trained = map.time_column().zip(latest);
-        if let (None, Some(until)) = (self.trained, latest) {
-            self.warnings.push(format!(
-                "the map has neither an event time nor exactly one timestamp column, so `trained_until` was not applied: \
-                 select the rows from {until} on with `where`"
-            ));
+
+        let Some(until) = latest_end else { return Ok(()) };
+        match map.time_column() {
+            Some(column) => self.trained = Some((column, until)),
+            None => self.warnings.push(format!(
+                "the map has neither an event time nor exactly one timestamp column, so `trained_until` was \
+                 not applied: select the rows from {until} on with `where`"
+            )),
         }
         Ok(())
     }
 
-    /// The map, the revisions and the models that its options have resolved to. All its parts must agree on
-    /// them.
+    /// The map, the revisions and the models that the options have resolved to. Each node compiles the
+    /// backtest by itself, and their results add up only if they agree on these.
     pub fn identity(&self) -> String {
         let sides = [&self.stable, &self.pairing.candidate].map(|side| (side.revision, side.model()));
         Json::of(&(self.filter.map(), sides)).to_string()
     }
 
-    /// The case of a stored row, unless it is left out. `summary` counts every row that satisfies the
-    /// condition.
+    /// Returns a stored row with its label, unless it is left out. `summary` counts every row that satisfies
+    /// the backtest's condition, and the causes for leaving some out.
     ///
     /// # Errors
     /// `invalid` if the label or the condition fails on the row; `unavailable` if the row has a later schema.
@@ -123,45 +143,66 @@ impl Backtest {
         if !self.filter.matches(&record, &steps)? {
             return Ok(None);
         }
+
         summary.traffic.rows += 1;
         if let Some(cause) = self.exclusion(&record, row) {
             *summary.excluded.entry(cause).or_default() += 1;
             return Ok(None);
         }
+
         let key = KeyRef::from_packed(record.key())?;
-        let label = self
-            .label
-            .as_ref()
-            .map_or(Ok(None), |label| label.is_positive.test(&Source::row(row, key, &steps)));
-        let label = label.map_err(|error| error.within(format_args!("the label of row {key}")))?;
+        let label = match &self.label {
+            Some(label) => label
+                .is_positive
+                .test(&Source::row(row, key, &steps))
+                .map_err(|error| error.within(format_args!("the label of row {key}")))?,
+            None => None,
+        };
         Ok(Some(Case { label, record }))
     }
 
+    /// The reason to leave a row out of the comparison, if there is one.
     fn exclusion(&self, record: &Record, row: RowRef<'_>) -> Option<Exclusion> {
-        if self.trained.is_some_and(|(time, until)| row.i64(time).is_none_or(|at| at < until.0)) {
-            Some(Exclusion::Trained)
-        } else if self.stable.view.is_pending(record) {
-            Some(Exclusion::Pending)
-        } else if self.pairing.baseline.is_some() {
-            None
-        } else if !self.was_served(record, row) {
-            Some(Exclusion::Unserved)
-        } else if self.stable.deciders.iter().any(|decider| row.is_stale(decider.column)) {
-            Some(Exclusion::Stale)
-        } else if self.was_late(record, row) {
-            Some(Exclusion::Late)
-        } else {
-            self.was_served_by_candidate(record, row).then_some(Exclusion::Canary)
+        // A row without a time may also be training data.
+        if let Some((time_column, until)) = self.trained
+            && row.i64(time_column).is_none_or(|time| time < until.0)
+        {
+            return Some(Exclusion::Trained);
         }
+        // A row that was loaded as history lacks its context until a backfill has run.
+        if self.stable.view.is_pending(record) {
+            return Some(Exclusion::Pending);
+        }
+
+        // The other causes concern the stored results, which do not matter if the baseline is run again.
+        if self.pairing.baseline.is_some() {
+            return None;
+        }
+        if !self.was_served(record, row) {
+            return Some(Exclusion::Unserved);
+        }
+        if self.stable.deciders.iter().any(|decider| row.is_stale(decider.column)) {
+            return Some(Exclusion::Stale);
+        }
+        if self.was_late(record, row) {
+            return Some(Exclusion::Late);
+        }
+        if self.was_served_by_candidate(record, row) {
+            return Some(Exclusion::Canary);
+        }
+        None
     }
 
-    /// A binding without a model leaves its revision only in the rule column, if it has one.
+    /// Whether the stored results are those of the revision under test, which would then be compared with
+    /// itself.
     fn was_served_by_candidate(&self, record: &Record, row: RowRef<'_>) -> bool {
         let Some(candidate) = &self.canary else { return false };
         match &candidate.binding {
             Some(binding) => record
                 .lineage()
-                .any(|from| from.binding == binding.id && Some(from.revision) == candidate.revision),
+                .any(|score| score.binding == binding.id && Some(score.revision) == candidate.revision),
+            // A binding without a model has no lineage. It leaves its revision only in the rule column, as in
+            // `high@7`, if it has such a column.
             None => candidate.deciders.iter().any(|decider| {
                 let stored = decider.rule_column.and_then(|column| row.value(column).as_str());
                 decider.decisions.iter().any(|decision| stored == Some(decision.rule.as_str()))
@@ -169,57 +210,73 @@ impl Backtest {
         }
     }
 
-    /// Whether the rules have fallen back for a score that has come since.
+    /// Whether the rules have fallen back for lack of a score that has come since. The candidate has no
+    /// deadline, so it would seem to change that decision.
     fn was_late(&self, record: &Record, row: RowRef<'_>) -> bool {
-        let unread = || {
-            record
-                .lineage()
-                .filter(|from| !from.is_decisive && !from.is_refused())
-                .filter_map(|from| self.stable.view.owner(from.binding))
-        };
-        self.stable.deciders.iter().any(|decider| {
-            decider.has_fallen_back(row) && unread().any(|binding| decider.reads_scores_of(binding))
-        })
+        let mut deciders = self.stable.deciders.iter();
+        deciders.any(|decider| decider.has_fallen_back(row) && self.has_unread_score(record, decider))
     }
 
+    /// Whether a row has a score that these rules read, but that was not there when they decided it.
+    fn has_unread_score(&self, record: &Record, decider: &Decider) -> bool {
+        let unread = record.lineage().filter(|score| !score.is_decisive && !score.is_refused());
+        let mut bindings = unread.filter_map(|score| self.stable.view.owner(score.binding));
+        bindings.any(|binding| decider.reads_scores_of(binding))
+    }
+
+    /// Whether a write, and not a job, has scored the row. For a binding without a model, whether a write has
+    /// decided it.
     fn was_served(&self, record: &Record, row: RowRef<'_>) -> bool {
         match &self.stable.binding {
-            Some(binding) => record.lineage().any(|from| binding.has_had(from.binding) && from.job.is_none()),
+            Some(binding) => {
+                record.lineage().any(|score| binding.has_had(score.binding) && score.job.is_none())
+            }
             None => self.stable.deciders.iter().all(|decider| !row.is_null(decider.column)),
         }
     }
 
-    /// The point of a labelled row that both sides have scored.
+    /// The label and the two scores of a row, for the [`Sample`]. Returns `None` unless the row has a label
+    /// and both sides have scored it.
     pub fn point(&self, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> Option<Point> {
         let column = self.label.as_ref()?.score?;
-        let score = |side: usize| results[side].as_ref().ok()?.score(&self.pairing.schema, column);
-        Some(Point::new(case.record.key(), [score(0)?, score(1)?], case.label?))
+        let [Ok(baseline), Ok(candidate)] = results else { return None };
+        let schema = &self.pairing.schema;
+        let scores = [baseline.score(schema, column)?, candidate.score(schema, column)?];
+        Some(Point::new(case.record.key(), scores, case.label?))
     }
 
-    /// The report of all partitions. It sorts the sample twice, and passes over it about 40 times.
+    /// Makes the report from the results of all partitions. This is expensive: it sorts the sample twice, and
+    /// passes over it about 40 times.
     ///
     /// # Errors
     /// `invalid` if no row was left to compare, or the label is null in all of them.
     pub fn report(&self, summary: &Summary, sample: Sample) -> Result<Comparison> {
+        // The pairing's warnings say why rows were left out. In the report they follow those of the
+        // compilation.
         let mut report = Comparison { canary: None, ..self.pairing.report(summary) };
-        let excluded = std::mem::replace(&mut report.warnings, self.warnings.clone());
+        let exclusions = std::mem::replace(&mut report.warnings, self.warnings.clone());
         if report.skipped == report.rows {
-            let hint = if excluded.is_empty() {
+            let hint = if exclusions.is_empty() {
                 "the map is empty, or `where` selects no row".to_owned()
             } else {
-                excluded.join("; ")
+                exclusions.join("; ")
             };
             return Err(Error::invalid("the backtest has no rows").hint(hint));
         }
-        report.warnings.extend(excluded);
+        report.warnings.extend(exclusions);
+
         if summary.undecided > 0 {
             let rows = summary.undecided;
             report.warnings.push(format!(
                 "{rows} row(s) have no served decision to compare: the baseline `stable` decides them"
             ));
         }
+
+        let Some(label) = &self.label else { return Ok(report) };
         // If a side fails on every row, the report has its error instead of a quality.
-        let Some(label) = self.label.as_ref().filter(|_| summary.paired.rows > 0) else { return Ok(report) };
+        if summary.paired.rows == 0 {
+            return Ok(report);
+        }
         if summary.paired.labelled == 0 {
             return Err(Error::invalid(format!(
                 "the label `{}` is null in every row",
@@ -227,6 +284,7 @@ impl Backtest {
             ))
             .hint("write the labels first, or select older rows"));
         }
+
         let score = label.score.map(|column| &self.pairing.schema.columns()[column]);
         let quality = quality::quality(summary, sample, score, label.threshold);
         report.warnings.extend(quality::warnings(&quality));
@@ -235,6 +293,7 @@ impl Backtest {
 }
 
 impl Label {
+    /// Compiles the label of the options. Returns `None` if they have none.
     fn compile(
         pairing: &Pairing,
         map: &Map,
@@ -248,69 +307,104 @@ impl Label {
             )
             .hint("add a label such as `is_fraud is true`, or leave them out"));
         }
+
         let Some(text) = &options.label else { return Ok(None) };
         let is_positive = Predicate::parse(text, &map.scope().with_now(Some(now)))
             .map_err(|error| error.within("label"))?;
+        let score = judged_score(pairing, options.score.as_deref())?;
         let threshold = options.threshold.unwrap_or(DEFAULT_THRESHOLD);
-
-        Ok(Some(Label { is_positive, score: judged_score(pairing, options.score.as_deref())?, threshold }))
+        Ok(Some(Label { is_positive, score, threshold }))
     }
 }
 
+/// Resolves the option `sum`: a numeric column, such as an amount, that is summed for each pair of outcomes.
 fn summed_column(schema: &Schema, candidate: &Contender, name: &str) -> Result<usize> {
     let column = schema.require(name)?;
+    if candidate.deciders.is_empty() {
+        return Err(Error::invalid("the binding has no rules, and so no outcomes to sum by"));
+    }
+
     match schema.columns()[column].kind {
-        _ if candidate.deciders.is_empty() => {
-            Err(Error::invalid("the binding has no rules, and so no outcomes to sum by"))
-        }
         Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64 => Ok(column),
         kind => Err(Error::invalid(format!("the column `{name}` is {kind}"))
             .hint("name a numeric column, such as an amount")),
     }
 }
 
-/// The numeric score column of this name, or else the only one.
+/// Resolves the option `score`: the numeric score column of this name, or else the only one. Returns `None`
+/// if there is neither a name nor such a column.
 fn judged_score(pairing: &Pairing, name: Option<&str>) -> Result<Option<usize>> {
     let names: Vec<&str> = pairing.candidate.scores().map(|column| pairing.column_name(column)).collect();
-    let fault = match name {
-        Some(name) if !names.contains(&name) => {
-            format!("the binding has no numeric score `{}`", shown_name(name))
-        }
-        None if names.len() > 1 => "the binding has several scores".to_owned(),
-        _ => return Ok(name.or(names.first().copied()).and_then(|name| pairing.schema.column(name))),
+    let invalid = |fault: String| {
+        Error::invalid(fault)
+            .hint(format!("set `score` to that of the positive class: {}", shown_name(&names.join(", "))))
     };
-    Err(Error::invalid(fault)
-        .hint(format!("set `score` to that of the positive class: {}", shown_name(&names.join(", ")))))
+
+    let name = match (name, names.as_slice()) {
+        (Some(name), _) if names.contains(&name) => name,
+        (Some(name), _) => {
+            return Err(invalid(format!("the binding has no numeric score `{}`", shown_name(name))));
+        }
+        (None, []) => return Ok(None),
+        (None, [only]) => *only,
+        (None, _) => return Err(invalid("the binding has several scores".to_owned())),
+    };
+    Ok(pairing.schema.column(name))
 }
 
-/// The revision that the options name, or else the binding's candidate, or else its stable revision. Also
-/// returns whether the rows that the binding's candidate has served have the results under test.
-fn candidate(
+/// The revision that a backtest runs.
+struct Tested {
+    candidate: Contender,
+    /// Whether the rows that the binding's candidate has served as a canary already have this revision's
+    /// results.
+    is_canary: bool,
+}
+
+/// The revision that the options name, or else the binding's candidate, or else its stable revision.
+fn revision_under_test(
     catalog: &Catalog,
     view: &Arc<MapView>,
     name: &str,
     options: &admin::Backtest,
-) -> Result<(Contender, bool)> {
-    let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? else {
-        let candidate = view.candidate.as_ref().filter(|candidate| *candidate.name == *name);
-        return Ok((
-            Contender::new(candidate.map_or(view, |candidate| &candidate.view), name),
-            candidate.is_some(),
-        ));
-    };
-    let previewed = preview(catalog, name, &source)?;
-    let is_canary = matches_canary(previewed.binding(name)?, catalog.binding(name)?);
-    let view = Arc::new(MapView::compile(&previewed, &view.map)?);
-    Ok((Contender { revision: None, ..Contender::new(&view, name) }, is_canary))
+) -> Result<Tested> {
+    // A model or a file in the options defines a revision that exists only in a copy of the catalog, and so
+    // has no number.
+    if let Some(source) = CandidateSource::from_parts(options.model.as_deref(), options.file.clone())? {
+        let previewed = preview(catalog, name, &source)?;
+        let is_canary = matches_canary(previewed.binding(name)?, catalog.binding(name)?);
+        let view = Arc::new(MapView::compile(&previewed, &view.map)?);
+        let candidate = Contender { revision: None, ..Contender::new(&view, name) };
+        return Ok(Tested { candidate, is_canary });
+    }
+
+    // The map's candidate may be that of another binding.
+    if let Some(candidate) = &view.candidate
+        && *candidate.name == *name
+    {
+        return Ok(Tested { candidate: Contender::new(&candidate.view, name), is_canary: true });
+    }
+    Ok(Tested { candidate: Contender::new(view, name), is_canary: false })
 }
 
-/// Whether `tested` has what sets the candidate of `stable` apart: its scores, or else its rules.
+/// Whether `tested` makes the same change to `stable` as the candidate of `stable` does.
+///
+/// If that candidate changes the scores, it is enough that `tested` has the same scores, whatever its rules
+/// are. If it changes only the rules, `tested` must also have the same rules.
 fn matches_canary(tested: &Binding, stable: &Binding) -> bool {
-    let Some(live) = stable.candidate.as_ref().map(|candidate| &candidate.binding) else { return false };
-    let scores_alike = |other @ Binding { spec, .. }: &Binding| {
-        other.model() == live.model()
-            && (&spec.features, &spec.outputs, spec.nan)
-                == (&live.spec.features, &live.spec.outputs, live.spec.nan)
-    };
-    scores_alike(tested) && (!scores_alike(stable) || tested.spec.decision == live.spec.decision)
+    let Some(candidate) = &stable.candidate else { return false };
+    let canary = &candidate.binding;
+    if !scores_alike(tested, canary) {
+        return false;
+    }
+
+    let canary_changes_scores = !scores_alike(stable, canary);
+    canary_changes_scores || tested.spec.decision == canary.spec.decision
+}
+
+/// Whether two revisions give every row the same scores.
+fn scores_alike(a: &Binding, b: &Binding) -> bool {
+    a.model() == b.model()
+        && a.spec.features == b.spec.features
+        && a.spec.outputs == b.spec.outputs
+        && a.spec.nan == b.spec.nan
 }

@@ -1,5 +1,11 @@
-//! A bottom-k sample of the rows whose outcome changes. It does not depend on the order of arrival, so
-//! samples can be merged.
+//! Examples for the report of a comparison: some of the rows to which the candidate gives another outcome
+//! than the baseline.
+//!
+//! This is a bottom-k sample, which keeps the rows whose keys have the lowest hashes. It does not depend on
+//! the order of arrival, so the samples of several nodes can be merged.
+//!
+//! The sample holds keys, which an *erasure* (the removal of all data of an entity) must not leave behind. It
+//! cannot tell which keys were erased, so it drops all its rows when the map has had another erasure.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +20,26 @@ const MAX_ROWS: usize = 100;
 /// The changed rows whose keys have the lowest hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChangedRows {
-    /// The [erasures](embergrid_catalog::Map::erasures) of the map when they were compared. A later one may have
-    /// erased their keys.
+    /// The number of [erasures](embergrid_catalog::Map::erasures) that the map had had when the rows were
+    /// compared.
     erasures: u32,
     by_hash: BTreeMap<u64, ChangedRow>,
 }
 
 impl ChangedRows {
     /// Offers the row with a packed key, and its outcomes in a column under the baseline and the candidate.
+    /// `erasures` is the map's present number of erasures.
     pub(super) fn offer(&mut self, erasures: u32, key: &[u8], column: &str, outcomes: [&str; 2]) {
         let hash = xxh3_64(key);
-        if self.admits(erasures, hash)
-            && let Ok(key) = Key::from_packed(key)
-        {
-            let affinity = key.affinity().map(|affinity| String::from_utf8_lossy(affinity).into_owned());
-            let [baseline, candidate] = outcomes.map(str::to_owned);
-            self.insert(
-                hash,
-                ChangedRow { key: key.text(), affinity, column: column.to_owned(), baseline, candidate },
-            );
+        if !self.admits(erasures, hash) {
+            return;
         }
+
+        let Ok(key) = Key::from_packed(key) else { return };
+        let affinity = key.affinity().map(|affinity| String::from_utf8_lossy(affinity).into_owned());
+        let [baseline, candidate] = outcomes.map(str::to_owned);
+        let row = ChangedRow { key: key.text(), affinity, column: column.to_owned(), baseline, candidate };
+        self.insert(hash, row);
     }
 
     pub(super) fn merge(&mut self, other: &ChangedRows) {
@@ -44,18 +50,26 @@ impl ChangedRows {
         }
     }
 
-    /// The rows, unless the map has had more erasures since.
+    /// The rows, or none if the map has had more erasures since they were compared.
     pub(super) fn rows(&self, erasures: u32) -> Vec<ChangedRow> {
-        self.by_hash.values().filter(|_| self.erasures >= erasures).cloned().collect()
+        if erasures > self.erasures {
+            return Vec::new();
+        }
+        self.by_hash.values().cloned().collect()
     }
 
-    /// Drops the rows from before an erasure, and returns whether a row belongs in the sample.
+    /// Whether a row belongs in the sample. If the row is from after a later erasure than the sample, the
+    /// sample is emptied first.
     fn admits(&mut self, erasures: u32, hash: u64) -> bool {
+        if erasures < self.erasures {
+            return false;
+        }
         if erasures > self.erasures {
             *self = ChangedRows { erasures, by_hash: BTreeMap::new() };
         }
-        let is_low = || self.by_hash.last_key_value().is_some_and(|(highest, _)| hash < *highest);
-        erasures == self.erasures && (self.by_hash.len() < MAX_ROWS || is_low())
+
+        self.by_hash.len() < MAX_ROWS
+            || self.by_hash.last_key_value().is_some_and(|(highest, _)| hash < *highest)
     }
 
     fn insert(&mut self, hash: u64, row: ChangedRow) {

@@ -1,5 +1,8 @@
-//! Sparse log-linear histogram, as in HdrHistogram: it is mergeable, and its quantiles have a bounded
-//! relative error.
+//! The distribution of a score in a comparison, as a sparse log-linear histogram like HdrHistogram: it is
+//! mergeable, and its quantiles have a bounded relative error.
+//!
+//! The bin of a number is its nearest `bfloat16`, which is the upper half of an `f32`: the sign, the
+//! exponent, and seven bits of the mantissa.
 
 use std::collections::BTreeMap;
 
@@ -18,23 +21,35 @@ const MAX_MAGNITUDE: u32 = 0x7f7f;
 
 impl Histogram {
     pub(super) fn add(&mut self, value: f64) {
-        let magnitude = (((value.abs() as f32).to_bits() + 0x8000) >> 16).min(MAX_MAGNITUDE) as i16;
-        *self.counts.entry(if value < 0.0 { -magnitude } else { magnitude }).or_default() += 1;
+        // Adding half of the dropped 16 bits rounds to the nearest. A value that would round to infinity goes
+        // into the last finite bin.
+        let bits = (value.abs() as f32).to_bits();
+        let magnitude = ((bits + 0x8000) >> 16).min(MAX_MAGNITUDE) as i16;
+
+        let bin = if value < 0.0 { -magnitude } else { magnitude };
+        *self.counts.entry(bin).or_default() += 1;
     }
 
     pub(super) fn merge(&mut self, other: &Histogram) {
-        other.counts.iter().for_each(|(bin, count)| *self.counts.entry(*bin).or_default() += count);
+        for (bin, count) in &other.counts {
+            *self.counts.entry(*bin).or_default() += count;
+        }
     }
 
-    /// The quantile by nearest rank; none if the histogram is empty.
+    /// The quantile by nearest rank, or `None` if the histogram is empty. `share` is from 0 to 1.
     pub(super) fn quantile(&self, share: f64) -> Option<f64> {
-        let rank = share * self.counts.values().sum::<u64>() as f64;
-        let mut seen = 0;
-        let (bin, _) = self.counts.iter().find(|(_, count)| {
-            seen += **count;
-            seen as f64 >= rank
-        })?;
-        Some(f32::from_bits(u32::from(bin.unsigned_abs()) << 16).copysign(f32::from(*bin)).into())
+        let total: u64 = self.counts.values().sum();
+        let rank = share * total as f64;
+
+        let mut seen: u64 = 0;
+        for (bin, count) in &self.counts {
+            seen += count;
+            if seen as f64 >= rank {
+                let magnitude = f32::from_bits(u32::from(bin.unsigned_abs()) << 16);
+                return Some(f64::from(magnitude.copysign(f32::from(*bin))));
+            }
+        }
+        None
     }
 }
 

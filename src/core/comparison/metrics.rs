@@ -1,5 +1,12 @@
-//! Metrics of a binary classifier, as scikit-learn defines them, with jackknife intervals for their
-//! differences.
+//! The quality of a binary classifier's score in a backtest: five metrics as scikit-learn defines them, for
+//! the baseline and the candidate, with a confidence interval for each difference.
+//!
+//! The metrics of a side come from one sweep over its scores, from the highest down.
+//!
+//! The intervals come from the delete-a-group jackknife (Kott 2001). The rows are split into [`GROUPS`]
+//! groups, and the metrics are computed again without each group. The spread of these *replicates* estimates
+//! the sampling error. All rows of an entity, such as a card, are in the same group, because they are not
+//! independent of each other.
 
 use embergrid_api::report::comparison::{CalibrationBin, QualityMetric};
 
@@ -10,63 +17,77 @@ const NAMES: [&str; 5] = ["roc_auc", "average_precision", "precision", "recall",
 const T_QUANTILE: f64 = 2.093_024_054_408_31;
 const CALIBRATION_BINS: usize = 10;
 
-/// The metrics in the order of [`NAMES`]; none where one is undefined.
+/// The metrics in the order of [`NAMES`], with `None` where one is undefined.
 type Figures = [Option<f64>; NAMES.len()];
 
-/// The metrics of one side on all points, and on those without each group that has any.
+/// The metrics of one side.
 struct Estimates {
+    /// The metrics on all points.
     all: Figures,
+    /// For each group that has points, the metrics without it.
     replicates: Vec<Figures>,
 }
 
-/// The metrics of both sides. It reorders the points.
+/// The metrics of both sides, and their differences. A score at or above `threshold` predicts the positive
+/// class. This reorders the points.
 pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric> {
-    let [baseline, candidate] = [0, 1].map(|side| estimate(points, side, threshold));
-    let metric = |(at, name): (usize, &str)| {
-        let subtract = |(before, after): (&Figures, &Figures)| Some(after[at]? - before[at]?);
+    let baseline = estimate(points, 0, threshold);
+    let candidate = estimate(points, 1, threshold);
+
+    let mut metrics = Vec::with_capacity(NAMES.len());
+    for (index, name) in NAMES.into_iter().enumerate() {
+        // Both sides leave out the same rows in a replicate, so the errors that they share cancel in its
+        // difference.
+        let subtract = |(before, after): (&Figures, &Figures)| Some(after[index]? - before[index]?);
         let difference = subtract((&baseline.all, &candidate.all));
         let replicates: Vec<f64> =
             baseline.replicates.iter().zip(&candidate.replicates).filter_map(subtract).collect();
-        let interval = difference.zip(margin(&replicates));
-        QualityMetric {
+
+        let mut metric = QualityMetric {
             metric: name.to_owned(),
-            baseline: baseline.all[at],
-            candidate: candidate.all[at],
+            baseline: baseline.all[index],
+            candidate: candidate.all[index],
             difference,
-            low: interval.map(|(centre, margin)| centre - margin),
-            high: interval.map(|(centre, margin)| centre + margin),
+            low: None,
+            high: None,
+        };
+        if let Some(difference) = difference
+            && let Some(margin) = margin_of_error(&replicates)
+        {
+            metric.low = Some(difference - margin);
+            metric.high = Some(difference + margin);
         }
-    };
-    NAMES.into_iter().enumerate().map(metric).collect()
+        metrics.push(metric);
+    }
+    metrics
 }
 
-/// Half the 95 % interval by the delete-a-group jackknife (Kott 2001); none unless every group has a
-/// replicate.
-fn margin(replicates: &[f64]) -> Option<f64> {
+/// Half the width of the 95 % interval, or `None` unless every group has a replicate.
+fn margin_of_error(replicates: &[f64]) -> Option<f64> {
+    if replicates.len() != usize::from(GROUPS) {
+        return None;
+    }
+
     let groups = f64::from(GROUPS);
     let centre = replicates.iter().sum::<f64>() / groups;
     let squares: f64 = replicates.iter().map(|replicate| (replicate - centre).powi(2)).sum();
-    (replicates.len() == usize::from(GROUPS)).then(|| T_QUANTILE * (squares * (groups - 1.0) / groups).sqrt())
+    let variance = squares * (groups - 1.0) / groups;
+    Some(T_QUANTILE * variance.sqrt())
 }
 
+/// Sorts the points by the score of one side, and computes that side's metrics.
 fn estimate(points: &mut [Point], side: usize, threshold: f64) -> Estimates {
     points.sort_unstable_by(|a, b| b.scores[side].total_cmp(&a.scores[side]));
     let is_probability = are_probabilities(points, side);
-    let without = |group: Option<u8>| {
-        let mut sweep = Sweep::default();
-        for tied in points.chunk_by(|a, b| a.scores[side] == b.scores[side]) {
-            let mut rows = 0;
-            let mut positives = 0;
-            for point in tied.iter().filter(|point| Some(point.group) != group) {
-                rows += 1;
-                positives += u64::from(point.is_positive);
-            }
-            sweep.step(tied[0].scores[side], positives, rows - positives, threshold);
+
+    let all = Sweep::over(points, side, threshold, None).figures(is_probability);
+    let mut replicates = Vec::new();
+    for group in 0..GROUPS {
+        if points.iter().any(|point| point.group == group) {
+            replicates.push(Sweep::over(points, side, threshold, Some(group)).figures(is_probability));
         }
-        sweep.figures(is_probability)
-    };
-    let groups = (0..GROUPS).filter(|group| points.iter().any(|point| point.group == *group));
-    Estimates { all: without(None), replicates: groups.map(Some).map(without).collect() }
+    }
+    Estimates { all, replicates }
 }
 
 /// Running sums over the distinct scores, from the highest down.
@@ -74,67 +95,108 @@ fn estimate(points: &mut [Point], side: usize, threshold: f64) -> Estimates {
 struct Sweep {
     positives: u64,
     negatives: u64,
-    /// Twice the Mann-Whitney U: a pair in the right order counts 2, and a tie 1.
+    /// Twice the Mann-Whitney U. A pair of a positive and a negative row counts 2 if the positive one has the
+    /// higher score, and 1 if they tie.
     twice_concordant: u64,
     /// The sum over positive rows of the precision at their score.
     precisions: f64,
     squared_errors: f64,
-    /// The rows at or above the threshold, and the positive ones of them.
+    /// The rows at or above the threshold.
     flagged: u64,
+    /// The positive rows at or above the threshold.
     true_positives: u64,
 }
 
 impl Sweep {
+    /// Sweeps over points that are sorted by the descending score of `side`, without those of the group
+    /// `left_out`.
+    fn over(points: &[Point], side: usize, threshold: f64, left_out: Option<u8>) -> Sweep {
+        let mut sweep = Sweep::default();
+        for tied in points.chunk_by(|a, b| a.scores[side] == b.scores[side]) {
+            let mut rows = 0;
+            let mut positives = 0;
+            for point in tied.iter().filter(|point| Some(point.group) != left_out) {
+                rows += 1;
+                if point.is_positive {
+                    positives += 1;
+                }
+            }
+            sweep.step(tied[0].scores[side], positives, rows - positives, threshold);
+        }
+        sweep
+    }
+
+    /// Adds the rows that have this score, which is lower than all before it.
     fn step(&mut self, score: f64, positives: u64, negatives: u64, threshold: f64) {
+        // Each of these negative rows is below all earlier positive rows, and ties with these.
         self.twice_concordant += negatives * (2 * self.positives + positives);
         self.positives += positives;
         self.negatives += negatives;
+
         let rows = self.positives + self.negatives;
         if positives > 0 {
             self.precisions += (positives * self.positives) as f64 / rows as f64;
         }
         self.squared_errors += positives as f64 * (1.0 - score).powi(2) + negatives as f64 * score.powi(2);
         if score >= threshold {
-            (self.flagged, self.true_positives) = (rows, self.positives);
+            self.flagged = rows;
+            self.true_positives = self.positives;
         }
     }
 
+    /// The metrics at the end of the sweep. They all need both classes, and the Brier score needs
+    /// probabilities.
     fn figures(&self, is_probability: bool) -> Figures {
         if self.positives == 0 || self.negatives == 0 {
             return Figures::default();
         }
-        [
-            mean(self.twice_concordant as f64, 2 * self.positives * self.negatives),
-            mean(self.precisions, self.positives),
-            mean(self.true_positives as f64, self.flagged),
-            mean(self.true_positives as f64, self.positives),
-            mean(self.squared_errors, self.positives + self.negatives).filter(|_| is_probability),
-        ]
+
+        let roc_auc = mean(self.twice_concordant as f64, 2 * self.positives * self.negatives);
+        let average_precision = mean(self.precisions, self.positives);
+        let precision = mean(self.true_positives as f64, self.flagged);
+        let recall = mean(self.true_positives as f64, self.positives);
+        let brier =
+            if is_probability { mean(self.squared_errors, self.positives + self.negatives) } else { None };
+        [roc_auc, average_precision, precision, recall, brier]
     }
 }
 
+/// Whether all scores of a side are from 0 to 1.
 pub(super) fn are_probabilities(points: &[Point], side: usize) -> bool {
     points.iter().all(|point| (0.0..=1.0).contains(&point.scores[side]))
 }
 
-/// The reliability diagram of a side whose scores are probabilities. A score on an edge belongs to the lower
-/// bin.
+/// The sums over the points in one bin of a reliability diagram.
+#[derive(Clone, Copy, Default)]
+struct BinSums {
+    rows: u64,
+    scores: f64,
+    positives: f64,
+}
+
+/// The reliability diagram of a side whose scores are probabilities: for each tenth of the range, the mean
+/// score and the share of positive rows.
 pub(super) fn calibration(points: &[Point], side: usize) -> impl Iterator<Item = CalibrationBin> {
-    let edge = |bin: usize| (bin + 1) as f64 / CALIBRATION_BINS as f64;
-    let mut bins = [(0, 0.0, 0.0); CALIBRATION_BINS];
+    let upper_edge = |bin: usize| (bin + 1) as f64 / CALIBRATION_BINS as f64;
+
+    let mut bins = [BinSums::default(); CALIBRATION_BINS];
     for point in points {
+        // The index of the bin is the number of edges below the score, so a score on an edge belongs to the
+        // lower bin.
         let score = point.scores[side];
-        let (rows, scores, positives) =
-            &mut bins[(0..CALIBRATION_BINS - 1).filter(|bin| edge(*bin) < score).count()];
-        *rows += 1;
-        *scores += score;
-        *positives += f64::from(point.is_positive);
+        let bin = (0..CALIBRATION_BINS - 1).filter(|bin| upper_edge(*bin) < score).count();
+        bins[bin].rows += 1;
+        bins[bin].scores += score;
+        if point.is_positive {
+            bins[bin].positives += 1.0;
+        }
     }
-    bins.into_iter().enumerate().map(move |(bin, (rows, scores, positives))| CalibrationBin {
+
+    bins.into_iter().enumerate().map(move |(bin, sums)| CalibrationBin {
         side: SIDES[side].to_owned(),
-        up_to: edge(bin),
-        rows,
-        mean_score: mean(scores, rows),
-        positive_rate: mean(positives, rows),
+        up_to: upper_edge(bin),
+        rows: sums.rows,
+        mean_score: mean(sums.scores, sums.rows),
+        positive_rate: mean(sums.positives, sums.rows),
     })
 }

@@ -1,9 +1,13 @@
 //! PURE: paired comparison of two revisions of a binding.
 //!
-//! A [`Pairing`] names both sides: the baseline and the candidate. The runtime runs their models on the same
-//! rows, and adds the results to a [`Summary`]. Summaries add up over batches, minutes and nodes, and become
-//! one [report](Pairing::report). A shadow keeps them in a [`Timeline`]. A [`Backtest`] selects stored rows,
-//! and also keeps their scores and labels in a [`Sample`].
+//! Before a new revision of a binding serves writes, its owner wants to know what it would change. So both
+//! *sides*, the *baseline* and the *candidate*, are run on the same rows, and their scores and decisions are
+//! compared row by row. A *shadow* does that on live writes, and a *backtest* on stored rows.
+//!
+//! A [`Pairing`] names both sides. The runtime runs their models, and adds the results to a [`Summary`].
+//! Summaries add up over batches, minutes and nodes, and become one [report](Pairing::report). A shadow keeps
+//! them in a [`Timeline`]. A [`Backtest`] selects the stored rows, and also keeps their scores and labels in
+//! a [`Sample`].
 
 mod backtest;
 mod changed_rows;
@@ -28,7 +32,7 @@ pub use timeline::Timeline;
 /// The names of the sides, in the order of every array of two in this module.
 const SIDES: [&str; 2] = ["baseline", "candidate"];
 
-/// `sum / count`; none if the count is 0.
+/// `sum / count`, or `None` if the count is 0.
 fn mean(sum: f64, count: u64) -> Option<f64> {
     (count > 0).then(|| sum / count as f64)
 }

@@ -1,4 +1,13 @@
 //! The two sides of a comparison, and the result of one side for one row.
+//!
+//! A [`Contender`] is one revision of a binding, with everything that depends on its scores. A [`Pairing`]
+//! has one as its candidate, and as its baseline either another one or the results that are stored in the
+//! rows. For each row, a [`Case`], the runtime runs the models of a side, and [`Pairing::evaluate`] then
+//! applies its rules.
+//!
+//! Models can be chained: a *later* binding reads the score of an *earlier* one. The later bindings are run
+//! as part of each side. The earlier ones are the same for both sides, and are run only if a row lacks their
+//! scores.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -14,9 +23,9 @@ use crate::{
 
 /// The most score columns whose distributions are kept. A classifier may have thousands.
 const MAX_SCORES: usize = 16;
-/// The scale of sums.
+/// Sums are kept as integers in millionths, so that they do not depend on the order of their terms.
 pub(super) const MILLIONTHS: f64 = 1e6;
-/// Stands for the rule of a served decision whose binding has no rule column.
+/// The name that stands for the rule of a served decision whose binding has no rule column.
 const NOT_STORED: &str = "(not stored)";
 
 /// A stored row to compare both sides on.
@@ -24,21 +33,22 @@ const NOT_STORED: &str = "(not stored)";
 pub struct Case {
     /// The row.
     pub record: Record,
-    /// Whether it is of the positive class, if that is known.
+    /// Whether the row is of the positive class, if that is known.
     pub label: Option<bool>,
 }
 
-/// One revision of a binding, compiled with its map.
+/// One side of a comparison: a revision of a binding, compiled with its map.
 #[derive(Clone, Debug)]
 pub struct Contender {
-    /// Its model; none for rules alone.
+    /// The compiled model, or `None` if the binding has only rules.
     pub binding: Option<Arc<Compiled>>,
     /// The bindings that read its scores, directly or through others, in topological order.
     pub(super) later: Vec<Arc<Compiled>>,
-    /// Its number; none if it is not in the catalog.
+    /// The number of the revision, or `None` if it is not in the catalog.
     pub(super) revision: Option<u32>,
     /// Its own rules, and those of other bindings that rest on its scores.
     pub(super) deciders: Vec<Arc<Decider>>,
+    /// The map with all its bindings, as it is under this revision.
     pub(super) view: Arc<MapView>,
 }
 
@@ -46,15 +56,22 @@ impl Contender {
     /// The binding of this name in a view.
     pub(super) fn new(view: &Arc<MapView>, name: &str) -> Self {
         let binding = view.binding_named(name).cloned();
-        let outputs = binding.as_ref().map_or(&[][..], |binding| &binding.outputs);
+        let later = match &binding {
+            Some(binding) => binding.later_among(&view.bindings).into_iter().cloned().collect(),
+            None => Vec::new(),
+        };
+
         let is_own = |decider: &&Arc<Decider>| *decider.name == *name;
         let is_affected = |decider: &&Arc<Decider>| {
-            is_own(decider) || outputs.iter().any(|output| decider.scores.contains(&output.column))
+            is_own(decider) || binding.as_ref().is_some_and(|binding| decider.reads_scores_of(binding))
         };
         let deciders = view.deciders.iter().filter(is_affected).cloned().collect();
-        let of_rules = view.deciders.iter().find(is_own).map(|decider| decider.revision);
-        let revision = of_rules.or(binding.as_ref().map(|binding| binding.revision));
-        let later = binding.iter().flat_map(|binding| binding.later_among(&view.bindings)).cloned().collect();
+
+        // A binding has rules, a model or both, and each of them knows the revision.
+        let revision = match view.deciders.iter().find(is_own) {
+            Some(decider) => Some(decider.revision),
+            None => binding.as_ref().map(|binding| binding.revision),
+        };
         Contender { binding, later, revision, deciders, view: view.clone() }
     }
 
@@ -83,7 +100,8 @@ impl Contender {
 pub struct Pairing {
     /// The schema that reads the rows.
     pub schema: Arc<Schema>,
-    /// The baseline; none for the values that were served, which the rows have.
+    /// The baseline, or `None` to compare with what was *served*: the scores and decisions that are stored in
+    /// the rows.
     pub baseline: Option<Contender>,
     /// The candidate.
     pub candidate: Contender,
@@ -96,7 +114,8 @@ pub struct Pairing {
 }
 
 impl Pairing {
-    /// The stable revision and the candidate of a map; none without a candidate.
+    /// Pairs the candidate of a map with its stable revision, for live writes. Returns `None` if the map has
+    /// no candidate.
     pub fn live(map: &Arc<MapView>) -> Option<Pairing> {
         let candidate = map.candidate.as_ref()?;
         Some(Pairing {
@@ -113,22 +132,32 @@ impl Pairing {
     /// topological order.
     pub fn earlier(&self) -> Vec<&Arc<Compiled>> {
         let tested = || self.baseline.iter().chain([&self.candidate]).flat_map(|side| side.models());
+
+        // Walking from the later bindings to the earlier ones follows a chain of any length in one pass.
         let mut earlier: Vec<&Arc<Compiled>> = Vec::new();
         for binding in self.candidate.view.bindings.iter().rev() {
-            if tested().all(|it| it.name != binding.name)
-                && tested().chain(earlier.iter().copied()).any(|later| later.score_from(binding).is_some())
-            {
+            if tested().any(|model| model.name == binding.name) {
+                continue;
+            }
+            let is_read =
+                tested().chain(earlier.iter().copied()).any(|later| later.score_from(binding).is_some());
+            if is_read {
                 earlier.insert(0, binding);
             }
         }
         earlier
     }
 
-    /// Whether an [earlier](Self::earlier) binding has to score a case first: its score is pending, as that
-    /// of an `async` binding is at every write, or an outdated vector.
+    /// Whether an [earlier](Self::earlier) binding has to score a case before the sides can.
+    ///
+    /// That is so if its score is pending, as that of an `async` binding is at every write, or if it is a
+    /// vector that an outdated model version has computed.
     pub fn awaits(&self, case: &Case, earlier: &Compiled) -> bool {
         let view = &self.candidate.view;
-        view.unscored(&case.record).any(|it| it.binding.id == earlier.id && it.cause == Cause::Pending)
+        let is_pending = view
+            .unscored(&case.record)
+            .any(|unscored| unscored.binding.id == earlier.id && unscored.cause == Cause::Pending);
+        is_pending
             || earlier.outputs.iter().any(|output| view.has_outdated_vector(&case.record, output.column))
     }
 
@@ -160,52 +189,55 @@ impl Pairing {
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
         let row = self.with_scores(case, scores)?.into_owned();
         self.check_finite(&row, side.models())?;
+
         let key = KeyRef::from_packed(case.record.key())?;
         let scored = RowRef::trusted(&self.schema, &row)?;
         let decided = Decided::all(side.deciders.iter(), key, scored, None);
         Ok(Evaluated { row: row.into(), decided })
     }
 
-    /// The scores and decisions that a row has.
+    /// The scores and decisions that are stored in a row, as the result of the baseline.
     ///
     /// # Errors
-    /// `invalid` if a score is not finite, as after a refusal.
+    /// `invalid` if a score is not finite, or is null because the model has refused the row.
     pub fn served<'a>(&self, case: &'a Case) -> Result<Evaluated<'a>> {
         let row = case.record.value();
-        self.check_finite(row, self.candidate.binding.iter())
-            .map(|()| Evaluated { row: row.into(), decided: SmallVec::new() })
+        self.check_finite(row, self.candidate.binding.iter())?;
+        Ok(Evaluated { row: row.into(), decided: SmallVec::new() })
     }
 
+    /// Fails if a score of these models is null, NaN or infinite in a packed row. Such a row counts as a
+    /// failure of its side.
     fn check_finite<'a>(&self, row: &[u8], models: impl Iterator<Item = &'a Arc<Compiled>>) -> Result<()> {
         let row = RowRef::trusted(&self.schema, row)?;
         let outputs = models.flat_map(|binding| &binding.outputs);
         let mut columns = outputs.filter(|output| output.kind != Kind::Str).map(|output| output.column);
-        let Some(at) = columns.find(|at| row.is_null(*at) || !row.value(*at).is_finite()) else {
+        let Some(column) = columns.find(|column| row.is_null(*column) || !row.value(*column).is_finite())
+        else {
             return Ok(());
         };
-        Err(Error::invalid(match row.value(at) {
-            Scalar::Vector(_) => format!("the score `{}` has NaN or an infinity", self.column_name(at)),
-            value => format!("the score `{}` is {value}", self.column_name(at)),
+
+        Err(Error::invalid(match row.value(column) {
+            Scalar::Vector(_) => format!("the score `{}` has NaN or an infinity", self.column_name(column)),
+            value => format!("the score `{}` is {value}", self.column_name(column)),
         }))
     }
 
-    /// The value of the summed column in a row, in millionths; 0 if it has no finite one. Integers add up in
-    /// any order.
+    /// The value of the summed column in a row, in [millionths](MILLIONTHS). It is 0 if there is no such
+    /// column, or its value is null or not finite.
     pub(super) fn summand(&self, case: &Case) -> i128 {
-        let value =
-            self.sum.and_then(|at| Some(RowRef::trusted(&self.schema, case.record.value()).ok()?.value(at)));
-        match value {
-            Some(Scalar::I32(number)) => i128::from(number) * MILLIONTHS as i128,
-            Some(Scalar::I64(number)) => i128::from(number) * MILLIONTHS as i128,
-            Some(Scalar::F32(number)) if number.is_finite() => {
-                (f64::from(number) * MILLIONTHS).round() as i128
-            }
-            Some(Scalar::F64(number)) if number.is_finite() => (number * MILLIONTHS).round() as i128,
+        let Some(column) = self.sum else { return 0 };
+        let Ok(row) = RowRef::trusted(&self.schema, case.record.value()) else { return 0 };
+        match row.value(column) {
+            Scalar::I32(number) => i128::from(number) * MILLIONTHS as i128,
+            Scalar::I64(number) => i128::from(number) * MILLIONTHS as i128,
+            Scalar::F32(number) if number.is_finite() => (f64::from(number) * MILLIONTHS).round() as i128,
+            Scalar::F64(number) if number.is_finite() => (number * MILLIONTHS).round() as i128,
             _ => 0,
         }
     }
 
-    /// The erasures that the map has had.
+    /// The number of erasures that the map has had.
     pub(super) fn erasures(&self) -> u32 {
         self.candidate.view.map.erasures
     }
@@ -220,35 +252,42 @@ impl Pairing {
     }
 }
 
-/// A packed row with the scores of one side, and its decisions.
+/// The result of one side for one row.
 #[derive(Debug)]
 pub struct Evaluated<'a> {
+    /// The packed row, with the side's scores in it.
     row: Cow<'a, [u8]>,
-    /// Empty for a served row, which has them in its columns.
+    /// The side's decisions. This is empty for a [served](Pairing::served) row, which has them in its
+    /// columns.
     pub(super) decided: SmallVec<[Decided; 1]>,
 }
 
 impl Evaluated<'_> {
+    /// The outcomes of the decisions that were made for the comparison.
     pub(super) fn outcomes(&self) -> impl Iterator<Item = &str> {
-        self.decided.iter().map(|made| made.decider.decisions[made.index].outcome.as_str())
+        self.decided.iter().map(|decided| decided.decider.decisions[decided.index].outcome.as_str())
     }
 
     pub(super) fn score(&self, schema: &Schema, column: usize) -> Option<f64> {
         RowRef::trusted(schema, &self.row).ok()?.f64(column)
     }
 
-    /// The outcome and the rule in the columns of `decider`; none for a served row without a decision.
+    /// The outcome and the rule that this side has for the columns of `decider`. Returns `None` for a served
+    /// row without a decision.
     pub(super) fn decision<'a>(
         &'a self,
         schema: &'a Schema,
         decider: &Decider,
     ) -> Option<(&'a str, &'a str)> {
-        if let Some(made) = self.decided.iter().find(|made| made.decider.column == decider.column) {
-            let decision = &made.decider.decisions[made.index];
+        // The sides have deciders of their own, so they are matched by their column.
+        if let Some(decided) = self.decided.iter().find(|decided| decided.decider.column == decider.column) {
+            let decision = &decided.decider.decisions[decided.index];
             return Some((&decision.outcome, &decision.rule));
         }
+
         let row = RowRef::trusted(schema, &self.row).ok()?;
+        let outcome = row.value(decider.column).as_str()?;
         let rule = decider.rule_column.and_then(|column| row.value(column).as_str());
-        Some((row.value(decider.column).as_str()?, rule.unwrap_or(NOT_STORED)))
+        Some((outcome, rule.unwrap_or(NOT_STORED)))
     }
 }

@@ -1,4 +1,7 @@
-//! The part of a report that judges both sides against labels.
+//! The part of a backtest's report that judges both sides, the baseline and the candidate, against labels.
+//!
+//! A score is judged by the metrics of a classifier, on a sample of the labelled rows. A decision is judged
+//! by the precision and the recall of each of its outcomes, on all rows.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +15,24 @@ use super::{
 };
 
 /// The quality of the decisions in `summary`, and of the column `score`, whose values are in the sample.
-pub(super) fn quality(
-    summary: &Summary,
-    Sample { mut points, .. }: Sample,
-    score: Option<&Column>,
-    threshold: f64,
-) -> Quality {
+pub(super) fn quality(summary: &Summary, sample: Sample, score: Option<&Column>, threshold: f64) -> Quality {
+    let mut points = sample.points;
+    let mut score_metrics = Vec::new();
+    let mut calibration_bins = Vec::new();
+    if let Some(column) = score {
+        // The threshold is rounded to the column's type, as a constant in a rule is. Otherwise an `f32` score
+        // of 0.9 would be below the threshold 0.9.
+        let rounded = if column.kind == Kind::F32 { f64::from(threshold as f32) } else { threshold };
+        score_metrics = metrics(&mut points, rounded);
+
+        for side in 0..SIDES.len() {
+            if are_probabilities(&points, side) {
+                calibration_bins.extend(calibration(&points, side));
+            }
+        }
+    }
+
     let LabelCounts { rows, labelled, positives, .. } = summary.paired;
-    let metrics = match score {
-        // Rounded as in a rule: a score of 0.9 is below 0.9 in 64 bits.
-        Some(column) if column.kind == Kind::F32 => metrics(&mut points, f64::from(threshold as f32)),
-        Some(_) => metrics(&mut points, threshold),
-        None => Vec::new(),
-    };
-    let calibrated = (0..SIDES.len()).filter(|side| score.is_some() && are_probabilities(&points, *side));
     Quality {
         labelled,
         positives,
@@ -33,31 +40,39 @@ pub(super) fn quality(
         score: score.map(|column| column.name.clone()),
         threshold,
         sampled: points.len() as u64,
-        metrics,
+        metrics: score_metrics,
         outcomes: summary.decisions.iter().flat_map(|(column, counts)| outcomes(column, counts)).collect(),
-        calibration: calibrated.flat_map(|side| calibration(&points, side)).collect(),
+        calibration: calibration_bins,
     }
 }
 
-/// The margins of a contingency table.
+/// The quality of each outcome of one decision column, under each side.
 fn outcomes(column: &str, counts: &DecisionCounts) -> Vec<OutcomeQuality> {
-    let mut margins = BTreeMap::<_, LabelCounts>::new();
+    // The counts are a contingency table of the outcomes of both sides. Its margins are the rows that one
+    // side gives an outcome, whatever the other does.
+    let mut margins: BTreeMap<(&str, &str), LabelCounts> = BTreeMap::new();
     let mut total = LabelCounts::default();
     for (outcomes, cell) in counts.cells() {
         total += cell;
-        outcomes.into_iter().zip(SIDES).for_each(|key| *margins.entry(key).or_default() += cell);
+        for (outcome, side) in outcomes.into_iter().zip(SIDES) {
+            *margins.entry((outcome, side)).or_default() += cell;
+        }
     }
-    let share = |part: u64, whole: u64| mean(part as f64, whole).filter(|_| total.has_both_classes());
-    let line = |((outcome, side), margin): ((&str, &str), LabelCounts)| OutcomeQuality {
-        column: column.to_owned(),
-        outcome: outcome.to_owned(),
-        side: side.to_owned(),
-        rows: margin.rows,
-        unlabelled: margin.rows - margin.labelled,
-        precision: share(margin.positives, margin.labelled),
-        recall: share(margin.positives, total.positives),
-    };
-    margins.into_iter().map(line).collect()
+
+    let share =
+        |part: u64, whole: u64| if total.has_both_classes() { mean(part as f64, whole) } else { None };
+    margins
+        .into_iter()
+        .map(|((outcome, side), margin)| OutcomeQuality {
+            column: column.to_owned(),
+            outcome: outcome.to_owned(),
+            side: side.to_owned(),
+            rows: margin.rows,
+            unlabelled: margin.rows - margin.labelled,
+            precision: share(margin.positives, margin.labelled),
+            recall: share(margin.positives, total.positives),
+        })
+        .collect()
 }
 
 /// The reasons why figures are null, estimated or biased.
@@ -68,23 +83,29 @@ pub(super) fn warnings(quality: &Quality) -> Vec<String> {
             quality.positives > 0
         )];
     }
-    let lacks = |name: &str| quality.metrics.iter().any(|one| one.metric == name && one.difference.is_none());
-    let lacks_interval = |one: &QualityMetric| one.difference.is_some() && one.low.is_none();
-    let warnings = [
-        (lacks("precision"), "a side has no score at or above the threshold, and so no precision"),
-        (lacks("brier"), "a side has scores outside 0 to 1, and so no Brier score or calibration"),
-        (
-            quality.metrics.iter().any(lacks_interval),
-            "there are too few entities for an interval of every difference",
-        ),
-        (
-            quality.score.is_some() && quality.sampled < quality.labelled,
-            "the score's figures are from a hash sample of the rows",
-        ),
-        (
-            !quality.outcomes.is_empty(),
+
+    let lacks = |name: &str| {
+        quality.metrics.iter().any(|figure| figure.metric == name && figure.difference.is_none())
+    };
+    let lacks_interval = |figure: &QualityMetric| figure.difference.is_some() && figure.low.is_none();
+
+    let mut warnings = Vec::new();
+    if lacks("precision") {
+        warnings.push("a side has no score at or above the threshold, and so no precision");
+    }
+    if lacks("brier") {
+        warnings.push("a side has scores outside 0 to 1, and so no Brier score or calibration");
+    }
+    if quality.metrics.iter().any(lacks_interval) {
+        warnings.push("there are too few entities for an interval of every difference");
+    }
+    if quality.score.is_some() && quality.sampled < quality.labelled {
+        warnings.push("the score's figures are from a hash sample of the rows");
+    }
+    if !quality.outcomes.is_empty() {
+        warnings.push(
             "declined rows seldom get a true label, which biases the figures: see the rows of each outcome",
-        ),
-    ];
-    warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+        );
+    }
+    warnings.into_iter().map(str::to_owned).collect()
 }

@@ -1,4 +1,5 @@
-//! Turns a summary into the report of a comparison.
+//! Turns the [`Summary`] of a comparison, which has counts and histograms, into the report that the user
+//! sees.
 
 use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
 
@@ -10,42 +11,56 @@ use super::{
     summary::{DecisionCounts, Exclusion, SideCounts},
 };
 
+/// The quantiles that are reported for each score.
 const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 
 impl Pairing {
-    /// The report of live writes. Its warnings say why rows were left out.
+    /// The report for live writes, on which that of a backtest is based. Its warnings say why rows were left
+    /// out.
     pub fn report(&self, summary: &Summary) -> Comparison {
-        let evaluated = summary.sides[0].failed + summary.compared();
-        // A row may have been counted before a window of time, and compared within it.
+        let [baseline_counts, candidate_counts] = &summary.sides;
+        let evaluated = baseline_counts.failed + summary.compared();
+        // In a report for a window of time, a row may have been counted before the window and evaluated
+        // within it. Then there can be more evaluated rows than counted ones.
         let rows = summary.traffic.rows.max(evaluated);
-        let side = |contender: Option<&Contender>, counts: &SideCounts| ComparedSide {
-            revision: contender.and_then(|contender| contender.revision),
-            model: contender.and_then(Contender::model),
-            failed: counts.failed,
-            error: counts.error.clone(),
-            cost_us: contender.and(mean(counts.cost.as_secs_f64() * 1e6, evaluated)),
-        };
+
+        let scores = summary.scores.iter().flat_map(|(column, histograms)| quantiles(column, histograms));
+        let has_sum = self.sum.is_some();
+        let decisions =
+            summary.decisions.iter().flat_map(|(column, counts)| outcome_pairs(column, counts, has_sum));
+        let rules = summary.decisions.iter().flat_map(|(column, counts)| rule_hits(column, counts));
+
         Comparison {
             binding: self.name.clone(),
             rows,
             skipped: rows - evaluated,
             compared: summary.compared(),
             changed: summary.changed,
-            baseline: side(self.baseline.as_ref(), &summary.sides[0]),
-            candidate: side(Some(&self.candidate), &summary.sides[1]),
+            baseline: compared_side(self.baseline.as_ref(), baseline_counts, evaluated),
+            candidate: compared_side(Some(&self.candidate), candidate_counts, evaluated),
             canary: Some(summary.traffic.canary),
-            scores: summary.scores.iter().flat_map(|(column, both)| quantiles(column, both)).collect(),
-            decisions: summary
-                .decisions
-                .iter()
-                .flat_map(|(column, counts)| pairs(column, counts, self.sum.is_some()))
-                .collect(),
+            scores: scores.collect(),
+            decisions: decisions.collect(),
             sum: self.sum.map(|column| self.column_name(column).to_owned()),
             changed_rows: summary.changed_rows.rows(self.erasures()),
-            rules: summary.decisions.iter().flat_map(|(column, counts)| hits(column, counts)).collect(),
+            rules: rules.collect(),
             quality: None,
             warnings: summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect(),
         }
+    }
+}
+
+/// Describes one side. `contender` is `None` for a baseline that is read from the stored rows, and so has no
+/// revision, model or cost.
+fn compared_side(contender: Option<&Contender>, counts: &SideCounts, evaluated_rows: u64) -> ComparedSide {
+    let cost_us =
+        if contender.is_some() { mean(counts.cost.as_secs_f64() * 1e6, evaluated_rows) } else { None };
+    ComparedSide {
+        revision: contender.and_then(|contender| contender.revision),
+        model: contender.and_then(Contender::model),
+        failed: counts.failed,
+        error: counts.error.clone(),
+        cost_us,
     }
 }
 
@@ -57,7 +72,8 @@ fn quantiles(column: &str, [baseline, candidate]: &[Histogram; 2]) -> impl Itera
     })
 }
 
-fn pairs(column: &str, counts: &DecisionCounts, has_sum: bool) -> impl Iterator<Item = DecisionPair> {
+/// The rows for each pair of the baseline's outcome and the candidate's.
+fn outcome_pairs(column: &str, counts: &DecisionCounts, has_sum: bool) -> impl Iterator<Item = DecisionPair> {
     counts.cells().map(move |(outcomes, cell)| {
         let [baseline, candidate] = outcomes.map(str::to_owned);
         let sum = has_sum.then_some(cell.sum as f64 / MILLIONTHS);
@@ -65,13 +81,17 @@ fn pairs(column: &str, counts: &DecisionCounts, has_sum: bool) -> impl Iterator<
     })
 }
 
-/// The hits by rule, whatever its revision: `high@7:fallback` counts as `high:fallback`.
-fn hits(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = RuleHits> {
+/// The rows that each rule has decided under each side.
+fn rule_hits(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = RuleHits> {
+    // The stored name of a rule includes its revision, which differs between the sides. It is removed, so
+    // that both are in the same line: `high@7:fallback` counts as `high:fallback`.
     let mut by_name = DecisionCounts::default();
     for (rule, hits) in &counts.rules {
-        let (name, rest) = rule.split_once('@').unwrap_or((rule, ""));
-        by_name.add_hits(&[name, rest.trim_start_matches(char::is_numeric)].concat(), *hits);
+        let (name, after_name) = rule.split_once('@').unwrap_or((rule, ""));
+        let suffix = after_name.trim_start_matches(char::is_numeric);
+        by_name.add_hits(&[name, suffix].concat(), *hits);
     }
+
     by_name.rules.into_iter().map(move |(rule, [baseline, candidate])| RuleHits {
         column: column.to_owned(),
         rule,
@@ -81,11 +101,13 @@ fn hits(column: &str, counts: &DecisionCounts) -> impl Iterator<Item = RuleHits>
 }
 
 impl Exclusion {
+    /// The warning for so many rows that were left out for this cause.
     fn describe(&self, rows: u64) -> String {
         let cause = match self {
             Exclusion::Trained => "their time is null or before a model's `trained_until`",
             Exclusion::Missing(column) => &format!(
-                "`{column}` is missing in them: it is newer than they are, could not be had in time, or is a refused score"
+                "`{column}` is missing in them: it is newer than they are, could not be had in time, or is \
+                 a refused score"
             ),
             Exclusion::Stale => {
                 "their inputs have changed since their decision: the baseline `stable` includes them"

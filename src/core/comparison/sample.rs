@@ -1,5 +1,9 @@
-//! Adaptive hash sampling (Wegman; Gibbons 2001) of labelled scores: the sample does not depend on the order
-//! of arrival.
+//! A bounded sample of the labelled rows of a backtest, from which the quality of a score is computed.
+//!
+//! Metrics such as the ROC AUC need the single scores, and a map may have more rows than one node can hold
+//! scores for. This is adaptive hash sampling (Wegman; Gibbons 2001): a row is kept if the hash of its key is
+//! below a cutoff, which falls as the sample fills. So the sample does not depend on the order in which the
+//! partitions deliver their rows.
 
 use embergrid_types::placement_hash;
 use serde::{Deserialize, Serialize};
@@ -7,16 +11,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The most rows that the quality of a score is computed from.
 pub const MAX_SAMPLE_ROWS: usize = 5_000_000;
-/// The number of groups of entities that the jackknife leaves out in turn.
+/// The number of groups of entities that the jackknife leaves out in turn, to estimate confidence intervals.
 pub(super) const GROUPS: u8 = 20;
 
 /// The label of one row, and its scores under both sides.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Point {
+    /// The scores of the baseline and the candidate.
     pub(super) scores: [f64; 2],
     pub(super) is_positive: bool,
-    /// The group of its entity: its affinity, or else its key.
+    /// The jackknife group of the row's entity, which is the affinity of its key, or else the key.
     pub(super) group: u8,
+    /// The hash of the row's whole key, which decides whether it is sampled.
     hash: u32,
 }
 
@@ -31,6 +37,7 @@ impl Point {
 #[derive(Clone, Debug)]
 pub struct Sample {
     pub(super) points: Vec<Point>,
+    /// The exclusive upper bound of the hashes. It begins above all of them.
     cutoff: u64,
     capacity: usize,
 }

@@ -1,4 +1,10 @@
-//! The mergeable summary of a comparison: counts and histograms.
+//! The summary of a comparison of two sides, a baseline and a candidate: counts and histograms.
+//!
+//! [`Summary::add`] takes the results of both sides for one row. Summaries can be merged, so each batch and
+//! each node keeps its own. Their sum becomes the report for the user, or the counts by which the *guards* of
+//! a rollout advance a candidate or roll it back.
+//!
+//! Every array of two has the baseline first, and the candidate second.
 
 use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
@@ -19,22 +25,27 @@ pub struct Summary {
     /// The rows that were left out, by cause.
     pub(super) excluded: BTreeMap<Exclusion, u64>,
     pub(super) sides: [SideCounts; 2],
-    /// The rows on which both sides work. The fields below describe these.
+    /// The rows on which neither side fails. The fields below describe these.
     pub(super) paired: LabelCounts,
+    /// The rows for which the sides differ in an outcome.
     pub(super) changed: u64,
+    /// Examples of the changed rows.
     pub(super) changed_rows: ChangedRows,
-    /// The served rows that lack a decision.
+    /// The rows that lack a stored decision, if the baseline is read from the rows.
     pub(super) undecided: u64,
-    /// By outcome, the rows for which only the candidate gives it.
+    /// For each outcome, the rows that get it only from the candidate.
     added: BTreeMap<String, u64>,
+    /// The distributions of each score column.
     pub(super) scores: BTreeMap<String, [Histogram; 2]>,
+    /// The counts of each decision column.
     pub(super) decisions: BTreeMap<String, DecisionCounts>,
 }
 
-/// Counts of rows before any sampling.
+/// Counts of all rows, including the live writes that there was no time to compare.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub(super) rows: u64,
+    /// The writes that were assigned to the candidate, while it serves a part of them as a canary.
     pub(super) canary: CanaryTraffic,
 }
 
@@ -57,29 +68,35 @@ pub(super) enum Exclusion {
     Missing(String),
 }
 
+/// The failures and the cost of one side.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SideCounts {
     pub(super) failed: u64,
+    /// The message of one failure, as an example.
     pub(super) error: Option<String>,
+    /// The CPU time for all rows.
     pub(super) cost: Duration,
 }
 
-/// Rows by their label.
+/// A number of rows, broken down by their label.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LabelCounts {
     pub(super) rows: u64,
+    /// The rows whose label is known.
     pub(super) labelled: u64,
+    /// The rows whose label is true.
     pub(super) positives: u64,
-    /// The sum of their [summands](Pairing::summand).
+    /// The sum of the rows' [summands](Pairing::summand).
     pub(super) sum: i128,
 }
 
 /// The counts of one decision column.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DecisionCounts {
-    /// By the baseline's outcome, and then the candidate's.
+    /// A contingency table: the rows by the baseline's outcome, and then by the candidate's.
     outcomes: BTreeMap<String, BTreeMap<String, LabelCounts>>,
-    /// By the rule as rows store it, with its revision.
+    /// The rows that each rule has decided under each side. The key is the rule as rows store it, with its
+    /// revision: `high@7`.
     pub(super) rules: BTreeMap<String, [u64; 2]>,
 }
 
@@ -87,15 +104,18 @@ impl Summary {
     /// Adds the results of the baseline and the candidate for one row. Returns false if the row is left out.
     pub fn add(&mut self, pairing: &Pairing, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> bool {
         if let Some(column) = pairing.lacking_input(case, results) {
-            *self.excluded.entry(Exclusion::Missing(pairing.column_name(column).to_owned())).or_default() +=
-                1;
+            let cause = Exclusion::Missing(pairing.column_name(column).to_owned());
+            *self.excluded.entry(cause).or_default() += 1;
             return false;
         }
+
         match results {
+            // A row on which both sides fail counts only for the baseline. So the failures of the candidate
+            // are those that it would add.
             [Err(error), _] => self.sides[0].fail(error),
             [_, Err(error)] => self.sides[1].fail(error),
             [Ok(baseline), Ok(candidate)] => {
-                let counts = LabelCounts::of(case.label, pairing.summand(case));
+                let counts = LabelCounts::of_row(case.label, pairing.summand(case));
                 self.paired += counts;
                 self.add_scores(pairing, [baseline, candidate]);
                 self.add_decisions(pairing, case, [baseline, candidate], counts);
@@ -106,45 +126,71 @@ impl Summary {
 
     /// Adds the CPU time of the baseline and the candidate.
     pub fn add_cost(&mut self, costs: [Duration; 2]) {
-        self.sides.iter_mut().zip(costs).for_each(|(side, cost)| side.cost += cost);
+        for (side, cost) in self.sides.iter_mut().zip(costs) {
+            side.cost += cost;
+        }
     }
 
-    fn add_scores(&mut self, pairing: &Pairing, rows: [&Evaluated<'_>; 2]) {
+    fn add_scores(&mut self, pairing: &Pairing, results: [&Evaluated<'_>; 2]) {
         for column in pairing.scores() {
             update(&mut self.scores, pairing.column_name(column), |histograms| {
-                for (histogram, row) in histograms.iter_mut().zip(rows) {
-                    row.score(&pairing.schema, column).into_iter().for_each(|score| histogram.add(score));
+                for (histogram, result) in histograms.iter_mut().zip(results) {
+                    if let Some(score) = result.score(&pairing.schema, column) {
+                        histogram.add(score);
+                    }
                 }
             });
         }
     }
 
-    fn add_decisions(&mut self, pairing: &Pairing, case: &Case, rows: [&Evaluated<'_>; 2], row: LabelCounts) {
+    /// Adds the decisions of one row. It has several if the rules of other bindings also read the scores
+    /// under test.
+    fn add_decisions(
+        &mut self,
+        pairing: &Pairing,
+        case: &Case,
+        results: [&Evaluated<'_>; 2],
+        row_counts: LabelCounts,
+    ) {
+        // The distinct outcomes that the row gets only from the candidate.
         let mut added = SmallVec::<[&str; 2]>::new();
         let mut is_undecided = false;
         for decider in &pairing.candidate.deciders {
-            let [Some((before, old_rule)), Some((after, new_rule))] =
-                rows.map(|row| row.decision(&pairing.schema, decider))
-            else {
+            let decisions = results.map(|result| result.decision(&pairing.schema, decider));
+            let [Some((old_outcome, old_rule)), Some((new_outcome, new_rule))] = decisions else {
                 is_undecided = true;
                 continue;
             };
-            update(&mut self.decisions, pairing.column_name(decider.column), |counts| {
-                counts.add_cell([before, after], row);
+
+            let column = pairing.column_name(decider.column);
+            let outcomes = [old_outcome, new_outcome];
+            update(&mut self.decisions, column, |counts| {
+                counts.add_cell(outcomes, row_counts);
                 counts.add_hits(old_rule, [1, 0]);
                 counts.add_hits(new_rule, [0, 1]);
             });
-            if before != after && added.is_empty() {
-                let column = pairing.column_name(decider.column);
-                self.changed_rows.offer(pairing.erasures(), case.record.key(), column, [before, after]);
+            if old_outcome == new_outcome {
+                continue;
             }
-            if before != after && !added.contains(&after) {
-                added.push(after);
+
+            // As an example, a row is shown with the first of its decisions that changes.
+            if added.is_empty() {
+                self.changed_rows.offer(pairing.erasures(), case.record.key(), column, outcomes);
+            }
+            if !added.contains(&new_outcome) {
+                added.push(new_outcome);
             }
         }
-        self.undecided += u64::from(is_undecided);
-        self.changed += u64::from(!added.is_empty());
-        added.into_iter().for_each(|outcome| update(&mut self.added, outcome, |rows| *rows += 1));
+
+        if is_undecided {
+            self.undecided += 1;
+        }
+        if !added.is_empty() {
+            self.changed += 1;
+        }
+        for outcome in added {
+            update(&mut self.added, outcome, |rows| *rows += 1);
+        }
     }
 
     /// Adds the summary of other rows.
@@ -154,46 +200,49 @@ impl Summary {
         self.changed += other.changed;
         self.changed_rows.merge(&other.changed_rows);
         self.undecided += other.undecided;
-        self.sides.iter_mut().zip(&other.sides).for_each(|(side, other)| side.merge(other));
+
+        for (side, other_side) in self.sides.iter_mut().zip(&other.sides) {
+            side.merge(other_side);
+        }
         for (cause, rows) in &other.excluded {
             *self.excluded.entry(cause.clone()).or_default() += rows;
         }
         for (outcome, rows) in &other.added {
             update(&mut self.added, outcome, |sum| *sum += rows);
         }
-        for (column, more) in &other.scores {
+        for (column, [baseline, candidate]) in &other.scores {
             update(&mut self.scores, column, |sums| {
-                sums.iter_mut().zip(more).for_each(|(sum, more)| sum.merge(more))
+                sums[0].merge(baseline);
+                sums[1].merge(candidate);
             });
         }
-        for (column, more) in &other.decisions {
-            update(&mut self.decisions, column, |sum| sum.merge(more));
+        for (column, counts) in &other.decisions {
+            update(&mut self.decisions, column, |sum| sum.merge(counts));
         }
     }
 
-    /// The rows on which the baseline works.
+    /// The number of rows on which the baseline does not fail.
     pub(super) fn compared(&self) -> u64 {
         self.paired.rows + self.sides[1].failed
     }
 
     /// The counts that the guards of a rollout judge.
     pub fn guard_counts(&self) -> GuardCounts {
-        let CanaryTraffic { rows: served, failed: served_failed, late } = self.traffic.canary;
-        let failed = self.sides[1].failed;
-        let added = self.added.clone();
+        let canary = self.traffic.canary;
         let mut counts = GuardCounts {
             compared: self.compared(),
-            failed,
+            failed: self.sides[1].failed,
             changed: self.changed,
-            added,
-            served,
-            served_failed,
-            late,
+            added: self.added.clone(),
+            served: canary.rows,
+            served_failed: canary.failed,
+            late: canary.late,
             outcomes: BTreeMap::new(),
         };
+
         for (column, decisions) in &self.decisions {
-            for ([before, after], cell) in decisions.cells() {
-                counts.add_decisions(column, [before, after], cell.rows);
+            for (outcomes, cell) in decisions.cells() {
+                counts.add_decisions(column, outcomes, cell.rows);
             }
         }
         counts
@@ -211,9 +260,14 @@ impl Traffic {
     #[inline]
     pub fn count(&mut self, by: ServedBy) {
         self.rows += 1;
-        self.canary.rows += u64::from(by != ServedBy::Stable);
-        self.canary.failed += u64::from(by == ServedBy::CandidateFailed);
-        self.canary.late += u64::from(by == ServedBy::CandidateLate);
+        if by != ServedBy::Stable {
+            self.canary.rows += 1;
+        }
+        match by {
+            ServedBy::Stable | ServedBy::Candidate => {}
+            ServedBy::CandidateFailed => self.canary.failed += 1,
+            ServedBy::CandidateLate => self.canary.late += 1,
+        }
     }
 }
 
@@ -235,12 +289,15 @@ impl SideCounts {
     fn merge(&mut self, other: &SideCounts) {
         self.failed += other.failed;
         self.cost += other.cost;
-        self.error = self.error.take().or_else(|| other.error.clone());
+        if self.error.is_none() {
+            self.error.clone_from(&other.error);
+        }
     }
 }
 
 impl LabelCounts {
-    fn of(label: Option<bool>, sum: i128) -> Self {
+    /// The counts of a single row.
+    fn of_row(label: Option<bool>, sum: i128) -> Self {
         LabelCounts {
             rows: 1,
             labelled: label.is_some().into(),
@@ -250,7 +307,7 @@ impl LabelCounts {
     }
 
     pub(super) fn has_both_classes(self) -> bool {
-        (1..self.labelled).contains(&self.positives)
+        0 < self.positives && self.positives < self.labelled
     }
 }
 
@@ -276,16 +333,24 @@ impl DecisionCounts {
     }
 
     pub(super) fn add_hits(&mut self, rule: &str, hits: [u64; 2]) {
-        update(&mut self.rules, rule, |sums| *sums = [sums[0] + hits[0], sums[1] + hits[1]]);
+        update(&mut self.rules, rule, |sums| {
+            sums[0] += hits[0];
+            sums[1] += hits[1];
+        });
     }
 
     fn merge(&mut self, other: &DecisionCounts) {
-        other.cells().for_each(|(outcomes, counts)| self.add_cell(outcomes, counts));
-        other.rules.iter().for_each(|(rule, hits)| self.add_hits(rule, *hits));
+        for (outcomes, counts) in other.cells() {
+            self.add_cell(outcomes, counts);
+        }
+        for (rule, hits) in &other.rules {
+            self.add_hits(rule, *hits);
+        }
     }
 }
 
-/// Changes an entry, and allocates its key only if it is new.
+/// Changes an entry, which begins as the default. Unlike `BTreeMap::entry`, this allocates the key only if it
+/// is new.
 fn update<V: Default>(map: &mut BTreeMap<String, V>, key: &str, change: impl FnOnce(&mut V)) {
     match map.get_mut(key) {
         Some(value) => change(value),

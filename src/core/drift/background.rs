@@ -1,4 +1,8 @@
-//! Background data: what an explanation compares a row with.
+//! Background data for explanations: the typical rows that an explained row is compared with.
+//!
+//! A contribution says how much a feature moves the score away from that of a typical row. A linear model
+//! needs only the mean of each input for that, and an estimate needs a few whole rows. Both are taken from
+//! the reference data when a model is deployed.
 
 use embergrid_base::row::RowRef;
 use embergrid_types::{Key, Result};
@@ -15,8 +19,8 @@ const ROWS: usize = 64;
 pub struct Background {
     /// A uniform sample of 1 to 64 rows.
     pub rows: Features,
-    /// By input and element: the mean of the finite values in all rows. NaN for text, and where there is
-    /// none.
+    /// For each input and each of its elements, the mean of the finite values in all rows, sampled or not. It
+    /// is NaN for text, and where no value is finite.
     pub means: Vec<Vec<f64>>,
 }
 
@@ -26,26 +30,41 @@ impl Background {
     pub fn of<'a>(binding: &Compiled, rows: impl Iterator<Item = (&'a Key, RowRef<'a>)>) -> Result<Self> {
         let mut features = Features::new(binding);
         let mut sample = Reservoir::new(ROWS);
-        let mut sums: Vec<_> =
-            features.inputs.iter().map(|input| vec![(0.0, 0.0); input.columns()]).collect();
+        let mut means: Vec<Vec<Mean>> =
+            features.inputs.iter().map(|input| vec![Mean::default(); input.columns()]).collect();
+
+        // In this pass, `features` holds one row at a time.
         for (index, (key, row)) in (0..).zip(rows) {
             binding.gather(&row, key, &mut features)?;
-            features.inputs.iter().zip(&mut sums).for_each(|(input, sums)| add(sums, input));
+            for (input, input_means) in features.inputs.iter().zip(&mut means) {
+                add_row(input_means, input);
+            }
             features.clear();
             sample.offer(index, (key, row));
         }
-        sample.take().iter().try_for_each(|(key, row)| binding.gather(row, key, &mut features))?;
-        let means = sums.iter().map(|input| input.iter().map(|(sum, count)| sum / count).collect()).collect();
+
+        for (key, row) in sample.take() {
+            binding.gather(&row, key, &mut features)?;
+        }
+        let means =
+            means.iter().map(|input| input.iter().map(|mean| mean.sum / mean.count).collect()).collect();
         Ok(Background { rows: features, means })
     }
 }
 
-/// Adds the finite elements of one row to their sums and counts.
-fn add(sums: &mut [(f64, f64)], row: &Matrix) {
-    for ((sum, count), number) in sums.iter_mut().zip(row.numbers()) {
-        if f64::is_finite(number) {
-            *sum += number;
-            *count += 1.0;
+/// The running mean of one element of an input.
+#[derive(Clone, Copy, Default)]
+struct Mean {
+    sum: f64,
+    count: f64,
+}
+
+/// Adds the finite elements of a matrix with one row to their means.
+fn add_row(means: &mut [Mean], row: &Matrix) {
+    for (mean, number) in means.iter_mut().zip(row.numbers()) {
+        if number.is_finite() {
+            mean.sum += number;
+            mean.count += 1.0;
         }
     }
 }

@@ -1,22 +1,25 @@
-//! Fold change: the ratio of a share to its reference, or the inverse, if the change is significant.
+//! Fold change: the factor by which a share of rows has grown or shrunk against its reference, if the change
+//! is significant.
 //!
-//! The PSI weights a bin by its share, and so misses rare events: 0.5 % that become 5 % give 0.1. Their fold
-//! change is 10.
+//! The population stability index weights a bin by its share, and so misses rare events: 0.5 % that become 5
+//! % give an index of 0.1. Their fold change is 10.
+//!
+//! A ratio of small counts is noisy, so a change must pass two tests. It must be unlikely by chance, and it
+//! must be larger than a *burst*. Rows are not independent: one busy entity, such as a card, fills a rare bin
+//! by itself. The sizes of the bursts are chosen so that the demo's payments raise no alert.
 
 use super::statistics::SMOOTHING;
 
-/// The significance level for one variable. Each of its tests gets a part (Bonferroni).
+/// The significance level for one variable. It is divided among the variable's tests (Bonferroni).
 const SIGNIFICANCE: f64 = 1e-4;
-/// The least change of an outcome, a rule, a label or a discrete value, in rows of the window. Rows are not
-/// independent: one busy entity fills a rare bin. The bursts are chosen so that the demo's payments raise no
-/// alert.
+/// The smallest change that counts for an outcome, a rule, a label or a discrete value, in recent rows.
 pub(super) const BURST_ROWS: f64 = 20.0;
-/// The same for a range of scores, which one attack fills.
+/// The same for a range of scores, which a single attack fills.
 pub(super) const SCORE_BURST_ROWS: f64 = 30.0;
-/// The same for a range of a feature: a sum or maximum over a window stays extreme for all later rows of its
-/// entity.
+/// The same for a range of a feature. It is larger because a sum or maximum over a window stays extreme for
+/// all later rows of its entity.
 pub(super) const RANGE_BURST_ROWS: f64 = 100.0;
-/// The least change as a share, which applies instead where that is fewer rows.
+/// The smallest change as a share of the recent rows. It applies instead of the above where it is fewer rows.
 const BURST_SHARE: f64 = 0.004;
 
 /// A binomial proportion. The counts of a weighted sample are scaled to its effective size.
@@ -31,7 +34,7 @@ impl Proportion {
         self.hits / self.rows
     }
 
-    /// Its log-likelihood ratio against another share.
+    /// The logarithm of how much likelier these counts are under their own share than under `share`.
     fn log_likelihood_ratio(self, share: f64) -> f64 {
         let term =
             |count: f64, share: f64| if count > 0.0 { count * (count / self.rows / share).ln() } else { 0.0 };
@@ -39,23 +42,31 @@ impl Proportion {
     }
 }
 
-/// The larger share divided by the smaller, which has at least half a row; 1 if chance or a burst explains
-/// the difference.
+/// The larger share divided by the smaller, or 1 if chance or a burst of `burst_rows` explains the
+/// difference.
 ///
-/// The test, one of `tests`, is the G-test of the 2 x 2 table. Its p-value is taken as `exp(-G / 2)`, the
-/// Chernoff bound, because the chi-squared approximation is too low for small counts.
+/// `tests` is the number of tests, including this one, that share the significance level.
 pub(super) fn fold_change(reference: Proportion, present: Proportion, tests: usize, burst_rows: f64) -> f64 {
-    let (low, high) =
-        if reference.share() < present.share() { (reference, present) } else { (present, reference) };
-    if high.share() - low.share() < BURST_SHARE.min(burst_rows / present.rows) {
+    let has_grown = reference.share() < present.share();
+    let low = if has_grown { reference } else { present };
+    let high = if has_grown { present } else { reference };
+
+    let burst_share = BURST_SHARE.min(burst_rows / present.rows);
+    if high.share() - low.share() < burst_share {
         return 1.0;
     }
+
+    // This is the G-test of the 2 x 2 table. Its p-value is taken as `exp(-G / 2)`, the Chernoff bound,
+    // because the chi-squared approximation is too low for small counts.
     let pooled = (low.hits + high.hits) / (low.rows + high.rows);
     let p_value = (-low.log_likelihood_ratio(pooled) - high.log_likelihood_ratio(pooled)).exp();
     if p_value * tests as f64 > SIGNIFICANCE {
         return 1.0;
     }
-    high.share() / (low.hits.max(SMOOTHING) / low.rows)
+
+    // The smaller share has at least half a row, so that the factor is finite if a value appears or vanishes.
+    let low_share = low.hits.max(SMOOTHING) / low.rows;
+    high.share() / low_share
 }
 
 #[cfg(test)]

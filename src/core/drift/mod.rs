@@ -1,11 +1,14 @@
 //! PURE: data drift, the distance between the rows that a model scores and its reference data.
 //!
+//! A model degrades silently when its inputs stop resembling its training data. A *reference*
+//! records the expected distributions, and this module measures how far recent writes have moved from them.
+//!
 //! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`]
 //! selects those of one binding, and counts other rows in the same bins. The counts are a [`DriftSummary`].
 //! Summaries add up, over the hours that a node keeps ([`Windows`]) and over the nodes.
 //!
-//! Outcomes, rules and labels need no model and no sample: a [`SharePlan`] counts and compares them, and
-//! [`ShareWindows`] keeps them.
+//! The outcomes and rules of decisions, and labels, need no model and no sample. Each is monitored as a
+//! *share* of all rows: a [`SharePlan`] counts and compares them, and [`ShareWindows`] keeps them.
 
 mod background;
 mod baseline;

@@ -1,5 +1,9 @@
-//! Reference data: the distributions that a model version is expected to meet. It is stored as a blob beside
-//! the model's file.
+//! Reference data: the distributions that a model version is expected to meet, against which drift is
+//! measured.
+//!
+//! A reference is made from rows in a file or in a map, and is stored as a blob beside the model's file. It
+//! keeps a histogram for each feature and each output, and not the rows themselves, apart from a few for
+//! explanations.
 
 use std::sync::Arc;
 
@@ -22,66 +26,86 @@ pub struct Reference {
     pub rows: usize,
     /// Rows for explanations. A reference that is taken from a map has none.
     pub background: Option<Arc<Background>>,
-    /// In the model's order.
+    /// The histogram of each feature, in the model's order.
     pub(super) features: Vec<ReferenceHistogram>,
     outputs: Vec<(Element, ReferenceHistogram)>,
 }
 
-/// The output, the index in it, and whether the score is its complement.
+/// Identifies a score: the index of the model's output, the index of the element in it, and whether the score
+/// is one minus that element.
 type Element = (usize, usize, bool);
 
+/// The distribution of one feature or score in the reference.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ReferenceHistogram {
     pub(super) bins: Bins,
+    /// The number of rows in each bin.
     pub(super) counts: Vec<f64>,
-    /// The bin of each row, for raking. Only a binding knows which features follow the calendar.
+    /// The bin of each row, so that the rows can be weighted to resemble a certain hour or weekday. Every
+    /// histogram has them, because only a binding knows which features follow the calendar.
     pub(super) row_bins: Arc<[u16]>,
 }
 
 impl ReferenceHistogram {
+    /// Chooses the bins for some values, and counts the values in them.
     pub(super) fn fit<'a>(values: impl Iterator<Item = &'a Observation> + Clone) -> Self {
         let bins = Bins::fit(values.clone());
-        let mut counts = vec![0.0; bins.count()];
         let row_bins: Arc<[u16]> = values.map(|value| bins.index(value) as u16).collect();
-        row_bins.iter().for_each(|bin| counts[usize::from(*bin)] += 1.0);
+
+        let mut counts = vec![0.0; bins.count()];
+        for bin in row_bins.iter() {
+            counts[usize::from(*bin)] += 1.0;
+        }
         ReferenceHistogram { bins, counts, row_bins }
     }
 
     /// The counts, given a weight for each row.
     pub(super) fn weighted_counts(&self, weights: &[f64]) -> Vec<f64> {
         let mut counts = vec![0.0; self.counts.len()];
-        self.row_bins.iter().zip(weights).for_each(|(bin, weight)| counts[usize::from(*bin)] += weight);
+        for (bin, weight) in self.row_bins.iter().zip(weights) {
+            counts[usize::from(*bin)] += weight;
+        }
         counts
     }
 }
 
 impl Reference {
-    /// The scores that a reference covers: whatever a binding may store, among the first 256 elements of the
+    /// The scores that a reference covers: all that a binding may store, among the first 256 elements of the
     /// outputs.
     pub fn outputs_of(model: &ModelVersion) -> Vec<OutputPlan> {
-        let with_complement = |plan: OutputPlan| {
-            let negative_class = model.outputs[plan.output].negative_class.as_ref();
-            [plan].into_iter().chain(negative_class.map(|_| OutputPlan { is_complement: true, ..plan }))
-        };
-        OutputPlan::all(model).into_iter().take(MAX_OUTPUTS).flat_map(with_complement).collect()
+        let mut plans = Vec::new();
+        for plan in OutputPlan::all(model).into_iter().take(MAX_OUTPUTS) {
+            plans.push(plan);
+
+            // A binary classifier may give only the probability of its second class. A binding can still
+            // store that of the first.
+            if model.outputs[plan.output].negative_class.is_some() {
+                plans.push(OutputPlan { is_complement: true, ..plan });
+            }
+        }
+        plans
     }
 
     /// Chooses the bins for rows that the binding has [observed](Compiled::observe), and counts them.
     pub fn fit(binding: &Compiled, rows: &[Vec<Observation>], background: Option<Background>) -> Self {
-        let features = binding.feature_names().count();
-        let histogram = |at: usize| ReferenceHistogram::fit(rows.iter().filter_map(move |row| row.get(at)));
-        Reference {
-            rows: rows.len(),
-            background: background.map(Arc::new),
-            features: (0..features).map(histogram).collect(),
-            outputs: binding.outputs.iter().map(element).zip((features..).map(histogram)).collect(),
-        }
+        // An observed row has the features first, and then the scores.
+        let histogram =
+            |index: usize| ReferenceHistogram::fit(rows.iter().filter_map(move |row| row.get(index)));
+        let first_score = binding.feature_names().count();
+        let features = (0..first_score).map(histogram).collect();
+        let scores = binding.outputs.iter().enumerate();
+        let outputs = scores.map(|(index, plan)| (element(plan), histogram(first_score + index))).collect();
+
+        Reference { rows: rows.len(), background: background.map(Arc::new), features, outputs }
     }
 
     /// The histogram of a score. A vector has none.
     pub(super) fn output(&self, plan: &OutputPlan) -> Option<&ReferenceHistogram> {
-        let found = self.outputs.iter().find(|(of, _)| *of == element(plan));
-        found.filter(|_| !matches!(plan.kind, Kind::Vector(_))).map(|(_, histogram)| histogram)
+        if matches!(plan.kind, Kind::Vector(_)) {
+            return None;
+        }
+        let (_, histogram) = self.outputs.iter().find(|(score, _)| *score == element(plan))?;
+        Some(histogram)
     }
 }
 

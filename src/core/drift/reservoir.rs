@@ -1,4 +1,8 @@
-//! Reservoir sampling (Vitter 1985, algorithm R). A hash of an item's index replaces the random number, so
+//! Reservoir sampling (Vitter 1985, algorithm R), which picks the rows for reference data and for drift
+//! monitoring.
+//!
+//! Once the sample is full, the item at index `i` of the stream draws a number from 0 to `i`. If that is a
+//! slot of the sample, it replaces the item there. A hash of the index stands in for the random number, so
 //! the same stream always gives the same sample.
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,7 +23,9 @@ impl<T> Reservoir<T> {
     /// The slot of the item at `index` in the stream, if it enters a sample of that capacity.
     #[inline]
     pub fn slot(index: u64, capacity: usize) -> Option<usize> {
-        let drawn = (u128::from(xxh3_64(&index.to_le_bytes())) * (u128::from(index) + 1)) >> 64;
+        // The high half of the product maps the hash to `0..=index` without a division.
+        let hash = xxh3_64(&index.to_le_bytes());
+        let drawn = (u128::from(hash) * (u128::from(index) + 1)) >> 64;
         (drawn < capacity as u128).then_some(drawn as usize)
     }
 
@@ -36,11 +42,20 @@ impl<T> Reservoir<T> {
         }
     }
 
-    /// Evicts a random item, and lowers the capacity to the number of the others. None if fewer than `least`
-    /// would stay.
+    /// Evicts a random item, and lowers the capacity to the number of the others. A caller uses this when the
+    /// items take too much memory.
+    ///
+    /// Returns `None`, and changes nothing, if fewer than `least` items would stay.
     pub fn shrink(&mut self, least: usize) -> Option<T> {
-        self.capacity = self.items.len().checked_sub(1).filter(|rest| *rest >= least)?;
-        Some(self.items.swap_remove(Self::slot(self.capacity as u64, self.items.len())?))
+        let remaining = self.items.len().checked_sub(1)?;
+        if remaining < least {
+            return None;
+        }
+        self.capacity = remaining;
+
+        // The draw for the last index is always one of the slots.
+        let evicted = Self::slot(remaining as u64, self.items.len())?;
+        Some(self.items.swap_remove(evicted))
     }
 
     /// Whether it has as many items as it can hold.

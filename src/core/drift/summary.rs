@@ -1,4 +1,8 @@
-//! Mergeable counts. They are floats, because a sampled row counts for all rows that it stands for.
+//! The histograms of recent rows that drift monitoring compares with a reference. They can be merged, over
+//! hours and over nodes.
+//!
+//! A busy node only samples its writes. A sampled row is counted with a *weight*, the number of rows that it
+//! stands for, so the counts are floats.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,10 +11,11 @@ use super::bins::NULL;
 /// Rows, counted in the bins of a [`DriftBaseline`](super::DriftBaseline).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DriftSummary {
+    /// The sum of the weights of the sampled rows.
     pub(super) rows: f64,
     /// The sum of the squared weights of the sampled rows.
     pub(super) squared_weights: f64,
-    /// By variable and bin; may be empty without rows.
+    /// For each feature or score, the count in each bin. This may be empty if there are no rows.
     pub(super) counts: Vec<Vec<f64>>,
 }
 
@@ -18,7 +23,7 @@ pub struct DriftSummary {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NullCounts {
     pub(super) rows: f64,
-    /// By variable; may be empty without rows.
+    /// For each feature or score, the rows in which it is null. This may be empty if there are no rows.
     pub(super) nulls: Vec<f64>,
 }
 
@@ -36,8 +41,11 @@ impl DriftSummary {
     pub(super) fn merge(&mut self, other: &DriftSummary) {
         self.squared_weights += other.squared_weights;
         self.rows += other.rows;
+
         self.counts.resize(self.counts.len().max(other.counts.len()), Vec::new());
-        self.counts.iter_mut().zip(&other.counts).for_each(|(sums, counts)| add(sums, counts));
+        for (sums, counts) in self.counts.iter_mut().zip(&other.counts) {
+            add(sums, counts);
+        }
     }
 
     pub(super) fn nulls(&self) -> NullCounts {
@@ -57,7 +65,10 @@ pub(super) fn nulls(counts: &[f64]) -> f64 {
     counts.get(NULL).copied().unwrap_or_default()
 }
 
+/// Adds counts element by element. `sums` grows if it is shorter, as it is before the first rows.
 fn add(sums: &mut Vec<f64>, counts: &[f64]) {
     sums.resize(sums.len().max(counts.len()), 0.0);
-    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+    for (sum, count) in sums.iter_mut().zip(counts) {
+        *sum += count;
+    }
 }

@@ -1,5 +1,9 @@
-//! Sliding windows over a node's summaries: a day for distributions, so that night is no drift, and the
-//! newest rows for nulls, so that a broken column shows soon.
+//! The two sliding windows in which a node counts the features and scores of recent writes, for drift
+//! monitoring.
+//!
+//! Distributions are counted over a whole day, so that the difference between day and night is no drift.
+//! Nulls are also counted over only the newest rows, so that a column that a client has stopped sending shows
+//! within seconds.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{DriftSummary, MIN_ROWS, NullCounts};
 
 pub(super) const HOUR_US: u64 = 3_600_000_000;
+/// The length of the window for distributions.
 pub(super) const HOURS: u64 = 24;
 /// Nulls are counted in slices of this length.
 const SLICE_US: u64 = 10_000_000;
@@ -15,9 +20,10 @@ const SLICE_US: u64 = 10_000_000;
 /// The summaries of one binding on one node. Times are on the node's monotonic clock.
 #[derive(Debug, Default)]
 pub struct Windows {
-    /// By the number of the hour.
+    /// The counts of each hour, by the number of the hour.
     hours: BTreeMap<u64, DriftSummary>,
-    /// By the number of the slice: the newest two, and before them as many as it takes to reach [`MIN_ROWS`].
+    /// The nulls of each slice, by the number of the slice. It has the newest two, and before them as many as
+    /// it takes to reach [`MIN_ROWS`].
     slices: BTreeMap<u64, NullCounts>,
 }
 
@@ -41,19 +47,32 @@ impl Windows {
     /// Sums both windows.
     pub fn traffic(&mut self, now_us: u64) -> DriftTraffic {
         self.expire(now_us);
+
         let mut traffic = DriftTraffic::default();
-        self.hours.values().for_each(|hour| traffic.summary.merge(hour));
-        self.slices.values().for_each(|slice| traffic.recent.merge(slice));
+        for hour in self.hours.values() {
+            traffic.summary.merge(hour);
+        }
+        for slice in self.slices.values() {
+            traffic.recent.merge(slice);
+        }
         traffic
     }
 
+    /// Drops the hours and slices that have left their windows.
     fn expire(&mut self, now_us: u64) {
-        self.hours.retain(|hour, _| hour + HOURS > now_us / HOUR_US);
+        let present_hour = now_us / HOUR_US;
+        self.hours.retain(|hour, _| hour + HOURS > present_hour);
+
+        // With slow traffic, the newest two slices have too few rows for a figure. An older slice is then
+        // kept for as long as the later ones have too few together, but for at most an hour. `retain` visits
+        // the oldest slice first.
         let mut later_rows: f64 = self.slices.values().map(|slice| slice.rows).sum();
         self.slices.retain(|number, slice| {
             later_rows -= slice.rows;
             let age_us = now_us.saturating_sub(number * SLICE_US);
-            age_us < 2 * SLICE_US || (age_us < HOUR_US && later_rows < MIN_ROWS as f64)
+            let is_newest = age_us < 2 * SLICE_US;
+            let is_needed = age_us < HOUR_US && later_rows < MIN_ROWS as f64;
+            is_newest || is_needed
         });
     }
 }

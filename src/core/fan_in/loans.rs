@@ -1,8 +1,9 @@
 //! Extra flow control credits for rows that exceed a partition's own window.
 //!
-//! Each partition has a small window, so that short rows flow without a round trip. A window for large rows
-//! in every partition would take too much memory. So a partition that lacks credits borrows them from a
-//! shared pool, in FIFO order.
+//! The feed of a partition may send a subscriber only as many bytes as it has credits for. Each partition has
+//! a small window of its own, so that short rows flow without a round trip. A window for large rows in every
+//! partition would take too much memory. So a partition that lacks credits borrows them from a pool that the
+//! whole subscription shares, in FIFO order. The loan is repaid when the rows arrive.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,8 +15,11 @@ const MAX_LENT: u32 = 2_048;
 /// Credits that are lent to the partitions of one subscription.
 #[derive(Debug, Default)]
 pub(super) struct Loans {
+    /// The credits that each partition has yet to repay.
     lent: BTreeMap<PartitionId, u32>,
+    /// The sum of `lent`.
     total: u32,
+    /// The requests that are not granted yet, oldest first.
     waiting: VecDeque<(PartitionId, u32)>,
 }
 
@@ -25,13 +29,18 @@ impl Loans {
         self.waiting.push_back((partition, credits));
     }
 
-    /// Grants the next request, if the pool allows.
+    /// Grants the oldest request, if the pool allows. Returns the partition and its credits.
     pub(super) fn grant(&mut self) -> Option<(PartitionId, u32)> {
-        let total = self.total.saturating_add(self.waiting.front()?.1);
+        let &(partition, credits) = self.waiting.front()?;
+
+        // While nothing is lent, any request is granted. Otherwise a row that costs more than the whole pool
+        // could never be sent.
+        let total = self.total.saturating_add(credits);
         if self.total > 0 && total > MAX_LENT {
             return None;
         }
-        let (partition, credits) = self.waiting.pop_front()?;
+
+        self.waiting.pop_front();
         *self.lent.entry(partition).or_default() += credits;
         self.total = total;
         Some((partition, credits))
@@ -41,6 +50,7 @@ impl Loans {
     /// partition's own.
     pub(super) fn repay(&mut self, partition: PartitionId, used: u32) -> u32 {
         let Some(lent) = self.lent.get_mut(&partition) else { return used };
+
         let repaid = used.min(*lent);
         *lent -= repaid;
         self.total -= repaid;
@@ -71,9 +81,11 @@ mod tests {
         for (partition, credits) in [(A, 3 * MAX_LENT), (B, MAX_LENT - 1), (C, 2)] {
             loans.request(partition, credits);
         }
+
         assert_eq!((loans.grant(), loans.grant()), (Some((A, 3 * MAX_LENT)), None));
         assert_eq!(loans.repay(A, 3 * MAX_LENT + 64), 64, "what is its own it gets back");
         assert_eq!((loans.grant(), loans.grant()), (Some((B, MAX_LENT - 1)), None));
+
         assert_eq!(loans.repay(C, 5), 5);
         loans.cancel(B);
         assert_eq!((loans.grant(), loans.grant()), (Some((C, 2)), None));

@@ -1,9 +1,13 @@
 //! PURE: the subscriber's end of a subscription, which merges the feeds of all partitions (protocol rule 26).
 //!
 //! A subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary,
-//! turns the deliveries of the [feeds](crate::feed) into [`Notice`]s, and returns their credits. If a part
-//! ends, because its primary has moved or the connection has broken, it is opened again after the last
-//! position that has arrived. The subscriber notices only a pause.
+//! and turns the deliveries of the [feeds](crate::feed) into [`Notice`]s. It also returns their *credits*,
+//! the flow control that bounds the bytes which wait for the subscriber. If a part ends, because its primary
+//! has moved or the connection has broken, it is opened again after the last position that has arrived. The
+//! subscriber notices only a pause.
+//!
+//! A part may begin with a *snapshot* of the rows. After that it has a position in its partition's log. The
+//! positions of all parts make the *token*, from which the subscriber can resume at any node.
 //!
 //! The end of a part may itself be lost, so nothing relies on hearing of it. Every primary names the parts
 //! that it serves in a heartbeat, and a [`Watchdog`] counts the checks at which a part has not been heard. A
@@ -115,9 +119,9 @@ pub enum Notice {
 /// [has begun](FanIn::has_begun), take all notices before the next input.
 #[derive(Debug)]
 pub struct FanIn {
-    /// By partition.
+    /// The parts, indexed by partition.
     parts: Vec<Part>,
-    /// The cluster time of the subscription.
+    /// The cluster time at which the subscription was created.
     created: Timestamp,
     /// The parts that could miss a write: they get no snapshot rows, and their primary has yet to say where
     /// they begin.
@@ -136,8 +140,11 @@ pub struct FanIn {
     loans: Loans,
     /// A position has advanced without an event since the subscriber last got a token.
     has_newer_token: bool,
+    /// The number of times that a partition has missed changes.
     overruns: u64,
+    /// The output for the subscriber.
     notices: VecDeque<Notice>,
+    /// The output for the feeds.
     requests: Vec<(NodeId, PartitionId, Request)>,
 }
 
@@ -227,7 +234,8 @@ impl FanIn {
     /// Opens the closed parts at their primaries, if their pause is over. Returns the time at which to call
     /// this again, unless all are open. `random` is the jitter of the pauses.
     pub fn open_parts(&mut self, primaries: &Primaries, now_us: u64, random: u64) -> Option<u64> {
-        if self.retry_at_us.take_if(|due_us| *due_us <= now_us).is_some() {
+        if self.retry_at_us.is_some_and(|due_us| due_us <= now_us) {
+            self.retry_at_us = None;
             for partition in mem::take(&mut self.closed).iter() {
                 match primaries.node(partition) {
                     Some(node) => self.open(partition, node),
@@ -256,8 +264,8 @@ impl FanIn {
             return mem::take(&mut self.requests);
         }
 
-        // The subscriber does not read yet. Without further credits, its notices cannot pile up beyond the
-        // windows.
+        // The subscriber does not read yet, so credits are held back. Then the notices cannot pile up beyond
+        // the credits that each part begins with.
         self.requests.extract_if(.., |(_, _, request)| matches!(request, Request::Open { .. })).collect()
     }
 
@@ -333,20 +341,25 @@ impl FanIn {
         }
     }
 
-    /// Lets a part that could miss a write begin at the time of the subscription. After a failover, for
-    /// example, the writes that were waiting commit before the part opens.
+    /// Lets a part that could miss a write begin at the time of the subscription, instead of at the end of
+    /// the log.
+    ///
+    /// After a failover, for example, the writes that were waiting commit before the part opens. The end of
+    /// the log would then be past them.
     fn anchor_by_time(&mut self, partition: PartitionId) {
         if self.unanchored.contains(partition) {
             self.set_progress(partition, Progress::Beginning(Start::Since(self.created)));
         }
     }
 
+    /// Queues a request for the node of a part. It is dropped if the part is closed.
     fn request(&mut self, partition: PartitionId, request: Request) {
         if let Some(node) = self.parts[usize::from(partition.0)].node() {
             self.requests.push((node, partition, request));
         }
     }
 
+    /// Handles [`Input::Check`].
     fn check(&mut self) {
         let verdict = self.watchdog.check();
         if !Mutant::KeepsSilentParts.is_on() {
@@ -365,11 +378,15 @@ impl FanIn {
         }
     }
 
+    /// Notes that the parts in a heartbeat are alive, and advances their positions past entries that did not
+    /// concern the subscriber.
     fn take_heartbeat(&mut self, node: NodeId, heartbeat: &Heartbeat) {
         let Some(parts) = self.sources.get(&node) else { return };
         let mut served = heartbeat.served.intersection(parts);
         self.watchdog.heard_all(&served);
 
+        // A bookmark is the end of a partition's log. A part that has not read up to there would skip changes
+        // by it.
         if !Mutant::BookmarksUnreadChanges.is_on() {
             served.remove_all(&heartbeat.behind);
         }
@@ -386,6 +403,7 @@ impl FanIn {
         }
     }
 
+    /// Handles a message from the feed of one partition. Messages of earlier attempts are ignored.
     fn take_message(&mut self, node: NodeId, partition: PartitionId, message: Message) -> Result<()> {
         let Some(part) = self.parts.get_mut(usize::from(partition.0)) else { return Ok(()) };
         if let Message::Opened { attempt } = message
@@ -393,13 +411,15 @@ impl FanIn {
         {
             self.backoff.reset();
         }
+
         if !part.is_open_at(node) {
             return Ok(());
         }
         let known = part.position();
         self.watchdog.heard(partition);
 
-        // The part's own credits go back when the feed asks for them.
+        // The message first repays what the part has borrowed. The part's own credits go back when the feed
+        // asks for them.
         let own_credits = self.loans.repay(partition, message.cost());
         part.used_credits = part.used_credits.saturating_add(own_credits);
 
@@ -451,6 +471,7 @@ impl FanIn {
         Ok(())
     }
 
+    /// Sets the progress of a part, and keeps `unanchored` and `incomplete` in step.
     fn set_progress(&mut self, partition: PartitionId, progress: Progress) {
         self.unanchored.remove(partition);
 
@@ -476,7 +497,7 @@ impl FanIn {
     }
 }
 
-/// Passes on an error that opening the part again would not cure. An overloaded node is not asked again
+/// Fails with this error unless opening the part again may cure it. An overloaded node is not asked again
 /// either.
 fn check_transient(error: Error) -> Result<()> {
     if error.is_transient() && error.class != Class::Overloaded { Ok(()) } else { Err(error) }

@@ -1,4 +1,9 @@
-//! The progress and the source of a subscription in one partition.
+//! One *part* of a subscription, which covers one partition: how far the subscriber has got there, and the
+//! node that the part is read from.
+//!
+//! A part is opened again whenever the partition's primary moves or the connection breaks. Messages of an
+//! earlier attempt may then still be on their way. So attempts are numbered, and a part counts as open only
+//! when its node has confirmed the latest one.
 
 use embergrid_types::{NodeId, Position};
 
@@ -9,8 +14,10 @@ use crate::feed::Start;
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) progress: Progress,
+    /// The first position that the part has had.
     pub(super) first_position: Option<Position>,
-    /// The part's own credits that messages have used, and that it has not returned yet.
+    /// The flow control credits that messages have used, and that have not been returned to the feed yet.
+    /// Borrowed credits do not count.
     pub(super) used_credits: u32,
     source: Source,
     /// The number of the latest attempt to open it.
@@ -20,7 +27,7 @@ pub(super) struct Part {
 /// The events of a part that the subscriber has got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// None, so there is no position to resume from. The part opens with this start.
+    /// No events yet, so there is no position to resume from. The part opens with this start.
     Beginning(Start),
     /// Some rows of a snapshot, but not all.
     InSnapshot,
@@ -48,7 +55,7 @@ impl Part {
         part
     }
 
-    /// Records a message of its feed.
+    /// Sets the progress, and remembers the first position that the part reaches.
     pub(super) fn set_progress(&mut self, progress: Progress) {
         self.progress = progress;
         self.first_position = self.first_position.or(self.position());

@@ -1,5 +1,9 @@
 //! Detects the parts of a subscription that hear nothing from their primaries.
 //!
+//! A subscription has one *part* for each partition. The message that ends a part may be lost, and the
+//! subscriber would then wait for ever. So primaries send heartbeats, and a part that is silent for too long
+//! is opened again, and finally reported to the subscriber.
+//!
 //! The watchdog counts checks and reads no clock. A check comes as often as a heartbeat, which on a node is
 //! once a second.
 
@@ -9,19 +13,21 @@ use embergrid_types::PartitionId;
 
 use crate::feed::PartitionSet;
 
-/// A part is opened again each time that it has been silent at so many checks. One or two may be due to a
+/// A part is opened again each time that it has been silent for this many checks. One or two may be due to a
 /// late heartbeat.
 const REOPEN_AFTER: u32 = 3;
-/// A part is reported each time that it has been silent at so many checks. An ordinary failover takes less.
+/// A part is reported each time that it has been silent for this many checks. An ordinary failover takes
+/// less.
 const REPORT_AFTER: u32 = 5;
 
 /// The silence of each part.
 #[derive(Debug)]
 pub(super) struct Watchdog {
+    /// All parts of the subscription.
     all: PartitionSet,
     /// The parts that have not been heard since the last check.
     unheard: PartitionSet,
-    /// The number of consecutive checks at which a part was unheard, for those that were at the last one.
+    /// The parts that were unheard at the last check, each with the number of such checks in a row.
     silent: BTreeMap<PartitionId, u32>,
 }
 
@@ -47,6 +53,7 @@ impl Watchdog {
         self.unheard.remove_all(partitions);
     }
 
+    /// Ends an interval between two checks, and judges the parts that have not been heard in it.
     pub(super) fn check(&mut self) -> Verdict {
         let unheard = mem::replace(&mut self.unheard, self.all.clone());
         let before = mem::take(&mut self.silent);

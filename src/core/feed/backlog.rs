@@ -1,10 +1,13 @@
-//! Reads the entries that the log in memory no longer has from disk, a page at a time (protocol rule 43).
+//! Serves subscribers that are behind the log in memory from the log on disk, a page of entries at a time
+//! (protocol rule 43). The feed only decides what to read: its caller does the I/O.
 //!
 //! After an outage of an application, all its subscribers resume from about the same position. If each read
 //! the log for itself, a thousand of them would be slower than the writes, and never catch up. So a feed has
-//! one read at a time, and every subscriber that waits for an entry of that page gets it. Every second read
-//! is for the oldest position, so that subscribers which are further behind reach the others, and share their
-//! pages from then on. The reads in between go round all positions, so that nobody has to wait for that.
+//! one read in flight at a time, and every subscriber that waits for an entry of that page gets it.
+//!
+//! Every second read is for the oldest position, so that subscribers which are further behind reach the
+//! others, and share their pages from then on. The reads in between visit all positions round robin, so that
+//! the others do not starve meanwhile.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,10 +16,9 @@ use embergrid_types::{Position, Seq};
 use super::SubscriberId;
 use crate::partition::{Entry, Log, LogRange};
 
-/// The least bytes of entries that are read for one subscriber. Those that it has no credits for are read
-/// again.
+/// The size of a page for a single subscriber. Entries that it has no credits for are read again later.
 const PAGE_BYTES: usize = 4 << 10;
-/// A page grows with the subscribers that wait, up to so many of them.
+/// A page is larger by the number of subscribers that wait for the disk, up to this factor.
 const MAX_PAGE_FACTOR: usize = 16;
 
 /// One subscriber's access to the entries on disk.
@@ -34,14 +36,21 @@ pub(super) enum Backlog {
 }
 
 impl Backlog {
-    /// The log in which to read on after `read`; none while a page is awaited. If the disk lacks the entries
-    /// too, it is the log in memory, which says that they are gone.
+    /// Returns the log that has the entries after `read`: the one in memory, or a page from disk. Returns
+    /// `None` if a page has to be read first.
+    ///
+    /// If the disk lacks the entries too, this returns the log in memory, from which the caller learns that
+    /// they are gone.
     pub(super) fn log<'a>(&'a mut self, read: Position, memory: &'a Log) -> Option<&'a Log> {
-        match (memory.missing_after(read, PAGE_BYTES), &*self) {
+        let missing = memory.missing_after(read, PAGE_BYTES);
+        match (missing, &*self) {
+            // The disk is not needed, or cannot help.
             (None, _) | (_, Backlog::Gone) => *self = Backlog::Idle,
+            // The current page still has unread entries.
             (_, Backlog::Page(page)) if page.last().seq > read.seq => {}
             (Some(range), _) => *self = Backlog::Wanted(range),
         }
+
         match self {
             Backlog::Page(page) => Some(page),
             Backlog::Idle | Backlog::Gone => Some(memory),
@@ -49,7 +58,7 @@ impl Backlog {
         }
     }
 
-    /// Lets go of the page, if there is one.
+    /// Releases the page, if there is one.
     pub(super) fn drop_page(&mut self) {
         if matches!(self, Backlog::Page(_)) {
             *self = Backlog::Idle;
@@ -62,11 +71,11 @@ impl Backlog {
 pub(super) struct DiskReads {
     /// The entries that subscribers wait for, oldest first.
     wanted: BTreeMap<(Seq, SubscriberId), LogRange>,
-    /// The position after which entries are being read.
+    /// The position after which entries are being read, while a read is in flight.
     reading: Option<Position>,
     /// Whether the last read was for the oldest position.
     was_oldest: bool,
-    /// The position of the last of the other reads.
+    /// The position of the last round-robin read.
     cursor: Seq,
 }
 
@@ -80,17 +89,17 @@ impl DiskReads {
         self.wanted.remove(&(range.after.seq, id));
     }
 
-    /// The read that is to begin now, if there is one.
+    /// Chooses the next read. Returns `None` if one is in flight, or no subscriber waits.
     pub(super) fn begin(&mut self) -> Option<LogRange> {
         if self.reading.is_some() {
             return None;
         }
 
         let range = if self.was_oldest {
-            // The cursor goes backwards. Going forwards, it would follow the subscriber that it has just
-            // served.
-            let before = self.wanted.range(..(self.cursor, SubscriberId(0))).next_back();
-            let (_, range) = before.or(self.wanted.last_key_value())?;
+            // The cursor goes backwards, and wraps around. Going forwards, it would follow the subscriber
+            // that it has just served.
+            let before_cursor = self.wanted.range(..(self.cursor, SubscriberId(0))).next_back();
+            let (_, range) = before_cursor.or(self.wanted.last_key_value())?;
             self.cursor = range.after.seq;
             *range
         } else {
@@ -119,8 +128,9 @@ impl DiskReads {
             None => (Backlog::Gone, after.seq),
         };
 
-        // Nothing confirms the position before the page, so it only serves those who have asked for exactly
-        // that one.
+        // A position within the page can be checked against the entry that it names. The position before the
+        // page has no entry here, so it must be exactly the one that was read for, not just have the same
+        // seq.
         let is_answered = |range: &LogRange| {
             range.after == after || (after.seq < range.after.seq && range.after.seq < last)
         };

@@ -1,4 +1,8 @@
-//! The events and messages that subscribers receive.
+//! The events and messages that the feed of a partition sends to its subscribers.
+//!
+//! An [`Event`] is the change of one row. A [`Message`] carries events, or controls the stream. Flow control
+//! is by *credits*: each event has a [cost](Event::cost) by its size, and a feed sends only what the
+//! subscriber's credits pay for.
 
 use std::sync::Arc;
 
@@ -11,13 +15,13 @@ use crate::store::Record;
 /// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
-    /// It was there when the subscription began.
+    /// The row was there when the subscription began.
     Snapshot,
-    /// It satisfies the predicate and did not before.
+    /// The row satisfies the predicate and did not before.
     Added,
-    /// It satisfied the predicate before and does still.
+    /// The row satisfied the predicate before and still does.
     Updated,
-    /// It satisfied the predicate and does no longer, or is gone.
+    /// The row satisfied the predicate and no longer does, or is gone.
     Removed,
 }
 
@@ -49,18 +53,19 @@ const CREDIT_BYTES: usize = 256;
 pub struct Event {
     /// The kind of change.
     pub kind: EventKind,
-    /// The packed key belongs to this record: the row as it is, or as it last was.
+    /// The row as it is now, or as it last was if it has been removed. The record includes the packed key.
     pub row: Record,
-    /// The row before; with [`EventKind::Removed`] the row that left.
+    /// The row before the change; with [`EventKind::Removed`], the row that left.
     pub old: Option<Record>,
-    /// The version of the row; of one that is gone, the seq of its removal.
+    /// The version of the row. For a row that is gone, it is the seq of the entry that removed it.
     pub version: RowVersion,
-    /// The entry that changed it; none in a snapshot. To resume there is to miss nothing after this event.
+    /// The position of the entry that changed the row; `None` for a row of a snapshot. A subscriber that
+    /// resumes from there misses nothing after this event.
     pub at: Option<Position>,
     /// With [`EventKind::Removed`]: the cause, if the grid has removed the row by itself.
     pub cause: Option<RemovalCause>,
-    /// The error of the predicate on this row. Such an event is only a report, sent whatever its kind: the
-    /// row is not selected.
+    /// The error of the predicate on this row. Such an event only reports the error: the row is not selected,
+    /// and the event is sent even if the subscriber has not asked for its kind.
     pub failure: Option<Box<Error>>,
 }
 
@@ -72,8 +77,11 @@ impl Event {
 
     /// The bytes of its rows, and of its failure.
     pub fn row_bytes(&self) -> usize {
-        let failure = self.failure.as_ref().map_or(0, |error| size_of::<Error>() + error.to_string().len());
-        self.row.size() + self.old.as_ref().map_or(0, Record::size) + failure
+        let failure_bytes = match &self.failure {
+            Some(error) => size_of::<Error>() + error.to_string().len(),
+            None => 0,
+        };
+        self.row.size() + self.old.as_ref().map_or(0, Record::size) + failure_bytes
     }
 }
 
@@ -135,8 +143,8 @@ pub enum Message {
     /// Asks the subscriber to return the credits of all earlier messages. The feed does not ask again before
     /// it has got them.
     CreditsWanted,
-    /// The next row or entry costs more than all credits of the subscriber. It is sent when it gets these in
-    /// addition.
+    /// The next row or entry costs more than the subscriber's whole window. It is sent once the subscriber
+    /// has lent the missing credits.
     Blocked {
         /// The credits that are missing.
         credits: u32,
@@ -165,5 +173,5 @@ impl Message {
 
 /// The total cost of events, in credits.
 pub(super) fn cost(events: &[Event]) -> u32 {
-    events.iter().fold(0, |cost: u32, event| cost.saturating_add(event.cost()))
+    events.iter().map(Event::cost).fold(0, u32::saturating_add)
 }

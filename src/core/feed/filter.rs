@@ -1,4 +1,10 @@
-//! A feed's use of its row filter: it follows the catalog, and turns changes of rows into events.
+//! Turns rows and their changes into the events of one subscription, by evaluating its [`RowFilter`].
+//!
+//! The kind of an event depends on whether the filter selects the row before and after the change. With
+//! `amount > 100`, an update from 50 to 200 is `Added`, one from 200 to 300 is `Updated`, and one from 300 to
+//! 50 is `Removed`.
+//!
+//! A filter is compiled for one schema of its map, so it also has to follow the changes of the catalog.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::expr::StepBudget;
@@ -12,81 +18,104 @@ use crate::{
 };
 
 impl RowFilter {
-    /// The catalog changes. `view` is that catalog or a later one.
+    /// Follows a log entry that switches the partition to another catalog. `view` is that catalog or a later
+    /// one. Fails if the entry drops the map.
     pub(super) fn follow(&mut self, catalog: &Cutover, view: &View) -> Result<()> {
         if catalog.drops(self.map()) {
             return Err(Error::not_found("the map was dropped"));
         }
-        self.read_by(view)
+        self.upgrade_to_view(view)
     }
 
-    /// The catalog is what it is, whatever changed it: a map that is not there may still be to come.
+    /// Adopts the partition's current catalog, for a subscriber that begins or skips to the end of the log.
+    /// Fails if this node does not have that catalog yet, or the partition does not have the map.
     pub(super) fn catch_up(&mut self, source: &Source<'_>) -> Result<()> {
         if !is_readable(source.log, source.view) {
             let error = Error::unavailable("this node has not yet received the partition's catalog");
             return Err(error.hint("retry in a moment"));
         }
+
+        // Only the error matters. A map that the partition lacks need not be dropped: it may be still to
+        // come.
         source.reader.len(self.map())?;
-        self.read_by(source.view)
+        self.upgrade_to_view(source.view)
     }
 
-    fn read_by(&mut self, view: &View) -> Result<()> {
-        // A map that this view lacks is dropped later on: an entry to come says so.
-        view.maps.get(&self.map()).map_or(Ok(()), |map| self.upgrade(&map.map))
+    /// Compiles the filter again if the view has a later schema of the map.
+    fn upgrade_to_view(&mut self, view: &View) -> Result<()> {
+        match view.maps.get(&self.map()) {
+            Some(map) => self.upgrade(&map.map),
+            // The view is ahead of the subscriber. A later entry drops the map, and ends the subscription.
+            None => Ok(()),
+        }
     }
 
-    /// Evaluates the condition within the budget of one row, and charges the steps to the turn.
+    /// Evaluates the condition within the step budget of one row, and charges the steps to the feed's time
+    /// slice. An absent row is not selected.
+    ///
+    /// The outer error says that the row cannot be read, and ends the subscription. The inner one is a
+    /// failure of the condition on this row, which is reported as an event.
     fn select(&self, row: Option<&Record>, turn: &StepBudget) -> Result<Result<bool>> {
         let steps = StepBudget::for_row();
-        let selected = row.map_or(Ok(Ok(false)), |row| self.evaluate(row, &steps));
+        let selected = match row {
+            Some(row) => self.evaluate(row, &steps),
+            None => Ok(Ok(false)),
+        };
         turn.spend(steps.spent());
         selected
     }
 
-    /// The row as part of a snapshot.
+    /// The event for a row of a snapshot, or `None` if the condition is false for it.
     pub(super) fn snapshot(&self, row: &Record, turn: &StepBudget) -> Result<Option<Event>> {
-        Ok(match self.select(Some(row), turn)? {
-            Ok(false) => None,
-            selected => {
-                Some(Event { failure: selected.err().map(Box::new), ..event(EventKind::Snapshot, row, None) })
-            }
-        })
+        let failure = match self.select(Some(row), turn)? {
+            Ok(false) => return Ok(None),
+            Ok(true) => None,
+            Err(error) => Some(Box::new(error)),
+        };
+        Ok(Some(Event { failure, ..event(EventKind::Snapshot, row, None) }))
     }
 
-    /// Emits the events of a change in the entry at `at`. A row on which the condition begins to fail leaves
-    /// the selection.
+    /// Emits the events for one change of the entry at `position`.
     pub(super) fn events(
         &self,
         change: &Change,
-        at: Position,
+        position: Position,
         turn: &StepBudget,
         mut emit: impl FnMut(Event),
     ) -> Result<()> {
-        // A change of the lifetime alone is no event.
+        // A change of the time to live alone is not an event.
         if matches!(change, Change::Ttl { .. }) {
             return Ok(());
         }
-        let Some((_, old, new)) = change.row().filter(|(map, _, _)| *map == self.map()) else {
+        let Some((map, old, new)) = change.row() else { return Ok(()) };
+        if map != self.map() {
             return Ok(());
-        };
-        let was_in = self.select(old, turn)?;
-        let is_in = self.select(new, turn)?;
-        match (old.filter(|_| was_in == Ok(true)), new) {
-            (old, Some(new)) if is_in == Ok(true) => {
+        }
+
+        let was_selected = self.select(old, turn)?;
+        let is_selected = self.select(new, turn)?;
+        let selected_old = if was_selected == Ok(true) { old } else { None };
+        match (selected_old, new) {
+            (old, Some(new)) if is_selected == Ok(true) => {
                 let kind = if old.is_some() { EventKind::Updated } else { EventKind::Added };
-                emit(Event { old: old.cloned(), ..event(kind, new, Some(at)) });
+                emit(Event { old: old.cloned(), ..event(kind, new, Some(position)) });
             }
             (Some(_), Some(_)) if Mutant::HidesLeaving.is_on() => {}
+            // The row is gone, or the condition has become false or begun to fail.
             (Some(old), new) => emit(Event {
                 old: Some(old.clone()),
-                version: new.map_or(RowVersion(at.seq.0), Record::row_version),
+                version: new.map_or(RowVersion(position.seq.0), Record::row_version),
                 cause: change.cause(),
-                ..event(EventKind::Removed, old, Some(at))
+                ..event(EventKind::Removed, old, Some(position))
             }),
             (None, _) => {}
         }
-        if let (Some(new), Err(error)) = (new, is_in) {
-            emit(Event { failure: Some(Box::new(error)), ..event(EventKind::Added, new, Some(at)) });
+
+        // A failure of the condition is reported in an event of its own.
+        if let Some(new) = new
+            && let Err(error) = is_selected
+        {
+            emit(Event { failure: Some(Box::new(error)), ..event(EventKind::Added, new, Some(position)) });
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! Finds the subscribers of an entry, and the entries of a subscriber, without evaluating every condition on
-//! every row.
+//! Finds the subscribers of a log entry, and the entries of a subscriber, without evaluating every condition
+//! on every row.
 //!
-//! Subscribers whose conditions compare the same columns with constants form a [`Group`]. The group hashes
-//! these columns of a changed row once, and uses the hash in two ways:
+//! Many conditions compare columns with constants, as `card = 17` and `card IN (3, 4)` do. Subscribers whose
+//! conditions compare the same columns, their [`Subjects`], form a [`Group`]. The group hashes these columns
+//! of a changed row once, and uses the hash in two ways:
 //!
 //! - A subscriber that has read the whole log waits under the hashes of its constants. A new entry wakes only
 //!   those that wait under the hash of one of its rows.
@@ -10,8 +11,8 @@
 //!   filter of 64 bits over these hashes. The group computes each signature once, and keeps it while its
 //!   subscribers are catching up.
 //!
-//! Both may find too much, and never too little. The condition is still evaluated on every row that they
-//! find.
+//! Both may have false positives, but no false negatives. The condition is still evaluated on every row that
+//! they find.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
@@ -27,13 +28,13 @@ use crate::{
     partition::{Change, Entry, IntMap, Log},
 };
 
-/// The steps to unpack an entry.
+/// The cost of unpacking an entry, in steps of the feed's budget.
 const UNPACK_STEPS: u64 = 100;
-/// The steps to hash the rows of one change.
+/// The cost of hashing the rows of one change.
 const HASH_STEPS: u64 = 50;
-/// The steps to test a signature.
+/// The cost of testing a signature.
 const SIGNATURE_STEPS: u64 = 4;
-/// The signatures span at most so many entries, which is twice the default log in memory.
+/// The most entries that the signatures of a group may span: twice the default length of the log in memory.
 const MAX_SIGNATURES: u64 = 8_192;
 
 /// The groups of one partition's subscribers.
@@ -100,12 +101,14 @@ impl Index {
                 continue;
             };
             for hash in hashes {
-                found.extend(group.waiting.get(&hash).into_iter().flatten());
+                if let Some(ids) = group.waiting.get(&hash) {
+                    found.extend(ids);
+                }
             }
         }
     }
 
-    /// The entries as a subscriber with this filter reads them.
+    /// Gives a subscriber with this filter access to the entries of the log.
     pub(super) fn entries<'a>(&'a mut self, filter: &RowFilter, unpacked: &'a mut Unpacked) -> Entries<'a> {
         let masks = filter.equalities().hashes.iter().map(|hash| mask(*hash)).collect();
         Entries { group: self.group(filter), masks, unpacked }
@@ -126,6 +129,7 @@ impl Index {
         });
     }
 
+    /// The group of a filter, which is created if there is none.
     fn group(&mut self, filter: &RowFilter) -> &mut Group {
         self.groups.entry(filter.equalities().subjects.clone()).or_insert_with(|| Group {
             filter: filter.clone(),
@@ -136,6 +140,7 @@ impl Index {
 }
 
 impl Group {
+    /// Hashes the subjects of the rows that an entry changes in the group's map.
     fn hash(&self, entry: &Entry, source: &Source<'_>) -> Hashes {
         let mut hashes = SmallVec::new();
         for change in &entry.changes {
@@ -162,11 +167,12 @@ impl Group {
     }
 }
 
-/// The bits that stand for a hash in a signature.
+/// The three bits that stand for a hash in a signature.
 fn mask(hash: u64) -> u64 {
     (1 << (hash % 64)) | (1 << ((hash >> 6) % 64)) | (1 << ((hash >> 12) % 64))
 }
 
+/// The Bloom filter over the hashes of an entry. One that may concern any subscriber has all bits set.
 fn signature(hashes: &Hashes) -> u64 {
     match hashes {
         Some(hashes) => hashes.iter().fold(0, |signature, hash| signature | mask(*hash)),
@@ -177,17 +183,20 @@ fn signature(hashes: &Hashes) -> u64 {
 /// The signatures of a range of consecutive entries, as far as they have been computed.
 #[derive(Debug, Default)]
 struct Signatures {
+    /// The entry of the first slot.
     first: Seq,
+    /// One slot for each entry from `first` on; `None` until its signature is computed.
     known: VecDeque<Option<u64>>,
 }
 
 impl Signatures {
-    /// The place of an entry's signature. The range grows to include it, or starts over if it would be too
+    /// The slot for an entry's signature. The range grows to include it, or starts over if it would be too
     /// long.
     fn slot(&mut self, seq: Seq) -> &mut Option<u64> {
-        // An entry from disk may be millions away from the latest ones.
+        // An entry from disk may be millions of seqs away from the latest ones.
         let end = self.first.0 + self.known.len() as u64;
-        if end.max(seq.0 + 1) - self.first.0.min(seq.0) > MAX_SIGNATURES {
+        let span = end.max(seq.0 + 1) - self.first.0.min(seq.0);
+        if span > MAX_SIGNATURES {
             self.known.clear();
         }
 
@@ -207,13 +216,14 @@ impl Signatures {
     }
 }
 
-/// The entries that a feed has unpacked in one turn. Its subscribers share them, and with them the rows of
-/// their events. The log and the turn's step budget bound their number.
+/// The entries that a feed has unpacked in one time slice. Its subscribers share them, and with them the rows
+/// of their events. The length of the log and the step budget bound their number.
 pub(super) type Unpacked = BTreeMap<Seq, Arc<Entry>>;
 
 /// One subscriber's access to the entries of the log.
 pub(super) struct Entries<'a> {
     group: &'a mut Group,
+    /// The [`mask`] of each hash that a row can have if the subscriber selects it.
     masks: SmallVec<[u64; 1]>,
     unpacked: &'a mut Unpacked,
 }
@@ -222,6 +232,7 @@ impl Entries<'_> {
     /// Whether the entry at `seq` certainly has nothing for the subscriber.
     pub(super) fn can_skip(&mut self, source: &Source<'_>, seq: Seq) -> bool {
         source.steps.spend(SIGNATURE_STEPS);
+
         let known = match *self.group.signatures.slot(seq) {
             Some(known) => known,
             None => {
@@ -232,6 +243,7 @@ impl Entries<'_> {
                 computed
             }
         };
+
         self.masks.iter().all(|mask| known & mask != *mask)
     }
 
@@ -241,6 +253,7 @@ impl Entries<'_> {
     }
 }
 
+/// Unpacks the entry at `seq` from the log, unless `unpacked` has it already.
 fn unpack<'a>(unpacked: &'a mut Unpacked, log: &Log, seq: Seq) -> Option<&'a Entry> {
     Some(match unpacked.entry(seq) {
         btree_map::Entry::Occupied(known) => known.into_mut(),

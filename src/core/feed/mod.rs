@@ -1,26 +1,31 @@
-//! PURE: subscriptions over committed entries (protocol rule 26).
+//! PURE: the change feed of one partition, which serves subscriptions from its committed entries (protocol
+//! rule 26).
 //!
-//! A subscriber reads the partition's log at its own pace: it holds a position in the log and credits, and
-//! nothing is buffered for it. While it keeps up, entries reach it in the tick that committed them; when it
-//! is slow, the log is its buffer; when the log has moved past its position, it is told of the overrun and
-//! starts from a fresh snapshot. Credits count bytes, so that what is on its way to a subscriber is bounded
-//! however long the rows are.
+//! A subscription is a continuous query: a snapshot of the rows that satisfy a predicate, then every change
+//! to them. The worker that owns a partition's primary drives its [`Feed`]. At the other end,
+//! [`FanIn`](crate::fan_in::FanIn) merges the feeds of all partitions.
 //!
-//! A subscriber that has read the whole log costs nothing until an entry concerns it: it waits in an
-//! [index](index), and learns its position from [heartbeats](Heartbeat). The other end of a subscription is
-//! [`FanIn`](crate::fan_in::FanIn).
+//! A subscriber reads the partition's log at its own pace. Nothing is buffered for it: it has only a position
+//! in the log, and *credits*. These are a flow control window that counts bytes, so the data in flight is
+//! bounded however long the rows are. A subscriber that keeps up gets an entry in the tick that commits it.
+//! For a slow one, the log is the buffer. If the log is trimmed past its position, it is told of the
+//! *overrun* and starts again from a fresh snapshot.
 //!
-//! A snapshot is scanned one shard at a time, each between two entries, so that the feed knows for every
-//! shard the seq at which it was scanned. Changes that came in meanwhile follow each shard, but for those
-//! that its scan already showed; then the marker; from there on every change, once, in order.
+//! A subscriber that has read the whole log costs nothing until an entry concerns it. It waits in an
+//! [index](index), and learns its position from the *bookmarks* in [heartbeats](Heartbeat). A bookmark
+//! advances a position without any event.
+//!
+//! A snapshot is scanned one shard of the store at a time, each between two entries, so the feed knows which
+//! changes the rows of a shard already show. The rows of each shard are followed by the later changes to the
+//! shards scanned so far. After [`Message::SnapshotEnd`], every change is sent once, in order.
 //!
 //! Architecture invariants:
 //! - A message about changes covers a range `(after, upto]` that begins where the last one ended, so a
 //!   filtered stream proves that it has no gap.
 //! - `added` and `removed` mean entering and leaving the predicate, whatever happened to the row.
-//! - Nothing is kept for a subscriber that lacks credits but the rows of one scanned shard.
-//! - Conditions run in the thread that writes rows. So a turn of the feed has a step budget, and goes on in
-//!   the next one.
+//! - For a subscriber that lacks credits, the feed keeps at most the rows of one scanned shard.
+//! - Predicates are evaluated on the thread that writes rows. So the feed works in time slices with a budget
+//!   of *steps*, each about a nanosecond of work, and leaves the rest for the next slice.
 
 mod backlog;
 mod event;
@@ -58,7 +63,7 @@ use crate::{
     store::Reader,
 };
 
-/// The steps to serve a subscriber once, beside those of its rows.
+/// The cost in steps of serving a subscriber once, in addition to the cost of its rows.
 const SERVE_STEPS: u64 = 300;
 
 /// Names a subscription on this node.
@@ -134,19 +139,21 @@ pub enum Effect {
     },
 }
 
-/// The committed entries and rows of the partition, which a feed reads.
+/// The state of the partition that a feed reads, and the budget for reading it.
 pub struct Source<'a> {
-    /// The retained entries.
+    /// The committed entries that are retained in memory.
     pub log: &'a Log,
-    /// Rows as of the last entry.
+    /// The rows as of the last committed entry.
     pub reader: &'a Reader,
-    /// The catalog that reads them: at least that of the last entry, or nothing is read.
+    /// The compiled catalog, whose schemas decode the rows. The feed reads nothing while this is older than
+    /// the catalog of the last entry.
     pub view: &'a View,
-    /// The budget of this turn. Work beyond it is left for the next one: see [`Feed::has_work`].
+    /// The budget of this time slice. Work beyond it is left for the next one: see [`Feed::has_work`].
     pub steps: &'a StepBudget,
 }
 
-/// A node may hear of entries before it hears of the catalog under which they were written.
+/// Whether the view is recent enough to decode the log. A node may receive entries before the catalog under
+/// which they were written.
 fn is_readable(log: &Log, view: &View) -> bool {
     view.version >= log.catalog()
 }
@@ -162,29 +169,31 @@ pub struct Progress {
 
 /// The subscriptions of one partition.
 ///
-/// No input visits all subscribers. Each is in one [`State`], and only those that are ready get a turn.
+/// No input visits all subscribers. Each is in one [`State`], and only those that are ready are served.
 #[derive(Debug, Default)]
 pub struct Feed {
     subscribers: BTreeMap<SubscriberId, Box<Subscriber>>,
-    /// The ready subscribers, in the order of their turns. It may still name some that have been cancelled.
+    /// The ready subscribers, in the order in which they will be served. Cancelled ones may still be listed.
     ready: VecDeque<SubscriberId>,
+    /// The subscribers that lack credits or entries from disk, or whose snapshot cannot go on yet.
     paused: BTreeSet<SubscriberId>,
-    /// The waiting subscribers.
+    /// The waiting subscribers, which have read the whole log.
     index: Index,
     /// The last entry that has been looked up in the index. The waiting subscribers need no entry up to here.
     matched: Position,
-    /// The position in the last bookmark for the waiting subscribers, and the number of these bookmarks.
+    /// The position in the last bookmark for the waiting subscribers.
     bookmark: Position,
+    /// The number of such bookmarks so far. It tells whether one was sent while a subscriber waited.
     bookmarks: u64,
-    /// There has been a turn since that bookmark.
+    /// Whether the feed has had a time slice since that bookmark.
     has_advanced: bool,
     reads: DiskReads,
-    /// Older entries may be on disk.
+    /// Whether the replica has a log on disk, which may reach further back than the one in memory.
     is_durable: bool,
 }
 
 impl Feed {
-    /// For a replica that keeps its log on disk too, or does not.
+    /// Creates a feed without subscribers. `is_durable` says whether the replica also keeps its log on disk.
     pub fn new(is_durable: bool) -> Self {
         Feed { is_durable, ..Feed::default() }
     }
@@ -199,6 +208,7 @@ impl Feed {
     pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
         match input {
             Input::Subscribe { id, attempt, mut filter, kinds, start, credits, snapshot_credits } => {
+                // The feed may still have an earlier attempt of this subscriber.
                 self.cancel(id);
                 if let Err(error) = filter.catch_up(source) {
                     effects.push(Effect::End { to: id, error });
@@ -208,6 +218,7 @@ impl Feed {
                 effects.push(Effect::Deliver { to: id, message: Message::Opened { attempt } });
                 let mut subscriber = Subscriber::new(filter, kinds, start, credits, self.is_durable, source);
                 subscriber.snapshot_window = snapshot_credits;
+
                 if matches!(start, Start::Now | Start::Since(_))
                     && let Some(first) = subscriber.position()
                 {
@@ -220,19 +231,18 @@ impl Feed {
                 self.ready.push_back(id);
             }
             Input::Credit { id, credits } => {
-                if let Some(subscriber) = self.subscribers.get_mut(&id) {
-                    subscriber.credit(credits);
+                let Some(subscriber) = self.subscribers.get_mut(&id) else { return };
+                subscriber.credit(credits);
 
-                    // More credits may have been used while these were on their way. A subscriber with a
-                    // backlog is asked after its turn instead, so that one round trip brings back its whole
-                    // window.
-                    if matches!(subscriber.state, State::Waiting { .. })
-                        && let Some(message) = subscriber.ask_for_credits()
-                    {
-                        effects.push(Effect::Deliver { to: id, message });
-                    }
-                    self.resume(id);
+                // More credits may have been used while these were in flight. A subscriber that is behind is
+                // asked after it has been served instead, so that one round trip brings back its whole
+                // window.
+                if matches!(subscriber.state, State::Waiting { .. })
+                    && let Some(message) = subscriber.ask_for_credits()
+                {
+                    effects.push(Effect::Deliver { to: id, message });
                 }
+                self.resume(id);
             }
             Input::LogRead { after, entries } => {
                 for (id, backlog) in self.reads.finish(after, &entries) {
@@ -249,16 +259,20 @@ impl Feed {
     pub fn cancel(&mut self, id: SubscriberId) {
         let Some(subscriber) = self.subscribers.remove(&id) else { return };
         if self.subscribers.is_empty() {
-            // An idle feed gets no turns and no heartbeats that would free its index.
+            // An idle feed gets no time slices and no heartbeats that would free its index.
             *self = Feed::new(self.is_durable);
             return;
         }
+
         if let Some(Backlog::Wanted(range)) = subscriber.backlog {
             self.reads.cancel(id, range);
         }
         match subscriber.state {
+            // Its id stays in the queue, where `serve` skips it.
             State::Ready => {}
-            State::Paused => drop(self.paused.remove(&id)),
+            State::Paused => {
+                self.paused.remove(&id);
+            }
             State::Waiting { .. } => self.index.remove(id, &subscriber.filter),
         }
     }
@@ -268,8 +282,8 @@ impl Feed {
         !self.is_idle() && is_readable(log, view) && (!self.ready.is_empty() || self.matched != log.last())
     }
 
-    /// Takes one turn: wakes the subscribers of newly committed entries, and serves the ready ones as far as
-    /// the budget goes.
+    /// Runs one time slice: wakes the subscribers of newly committed entries, and serves the ready ones as
+    /// far as the budget goes.
     pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
         if !self.has_work(source.log, source.view) {
             return;
@@ -284,6 +298,8 @@ impl Feed {
         {
             self.serve(id, source, &mut unpacked, effects);
         }
+
+        // Signatures only help subscribers that are catching up.
         if self.ready.is_empty() {
             self.index.clear_signatures();
         }
@@ -297,15 +313,19 @@ impl Feed {
         let mut behind = Vec::new();
         for id in self.ready.iter().chain(&self.paused) {
             let Some(subscriber) = self.subscribers.get_mut(id) else { continue };
+            // The queue may list an id from an earlier attempt of a subscriber that waits by now.
             if matches!(subscriber.state, State::Waiting { .. }) {
                 continue;
             }
+
             behind.push(*id);
-            effects.extend(subscriber.bookmark().map(|message| Effect::Deliver { to: *id, message }));
+            if let Some(message) = subscriber.bookmark() {
+                effects.push(Effect::Deliver { to: *id, message });
+            }
         }
 
-        // No input announces the end of every pause: a snapshot waits for the removal of overdue rows, for
-        // example.
+        // Some pauses end without an input, such as that of a snapshot which waits for expired rows to be
+        // removed. So every heartbeat retries the paused subscribers that have credits.
         for id in &behind {
             if self.subscribers.get(id).is_some_and(|subscriber| subscriber.has_credits()) {
                 self.resume(*id);
@@ -323,7 +343,9 @@ impl Feed {
     /// Ends every subscription.
     pub fn close(&mut self, error: &Error, effects: &mut Vec<Effect>) {
         let closed = mem::replace(self, Feed::new(self.is_durable));
-        effects.extend(closed.subscribers.into_keys().map(|to| Effect::End { to, error: error.clone() }));
+        for id in closed.subscribers.into_keys() {
+            effects.push(Effect::End { to: id, error: error.clone() });
+        }
     }
 
     /// Whether there are no subscribers.
@@ -334,7 +356,7 @@ impl Feed {
     /// Looks up the new entries in the index, and wakes the subscribers that it finds.
     ///
     /// This is charged to the budget, but not cut short by it. It costs less than committing the entries did,
-    /// and a lookup that fell out of the retained log would be an overrun for all subscribers at once.
+    /// and if the log were trimmed past `matched`, all waiting subscribers would be overrun at once.
     fn match_entries(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) {
         let mut found = Vec::new();
         match source.log.after(self.matched) {
@@ -350,19 +372,24 @@ impl Feed {
                     if !found.is_empty() {
                         unpacked.insert(seq, entry);
                     }
+
+                    // They read on after `matched`, so it may pass this entry only once they are awake.
                     for id in found.drain(..) {
                         self.wake(id);
                     }
                     self.matched = position;
                 }
             }
-            Err(Gone) => found.extend(self.index.waiting()),
+            Err(Gone) => {
+                // The missed entries may concern any subscriber. Each reads them from disk, or is told of the
+                // overrun.
+                found.extend(self.index.waiting());
+                for id in found {
+                    self.wake(id);
+                }
+            }
         }
 
-        // These subscribers read the missed entries from disk, or are told of the overrun.
-        for id in found {
-            self.wake(id);
-        }
         self.matched = source.log.last();
     }
 
@@ -372,7 +399,11 @@ impl Feed {
         let State::Waiting { bookmarks } = subscriber.state else { return };
 
         self.index.remove(id, &subscriber.filter);
-        subscriber.end_wait(self.matched, (bookmarks < self.bookmarks).then_some(self.bookmark));
+
+        // A bookmark that was sent during the wait has moved the position that the subscriber knows.
+        let has_got_bookmark = bookmarks < self.bookmarks;
+        subscriber.end_wait(self.matched, has_got_bookmark.then_some(self.bookmark));
+
         subscriber.state = State::Ready;
         self.ready.push_back(id);
     }
@@ -387,7 +418,7 @@ impl Feed {
         }
     }
 
-    /// Gives a ready subscriber its turn, and moves it to its next state.
+    /// Serves a ready subscriber, and moves it to its next state.
     fn serve(
         &mut self,
         id: SubscriberId,
@@ -409,7 +440,7 @@ impl Feed {
             self.cancel(id);
             effects.push(Effect::End { to: id, error });
         } else if served.is_interrupted {
-            // Round robin: the subscriber that has exhausted this turn comes last in the next one.
+            // Round robin: the subscriber that has exhausted this time slice comes last in the next one.
             self.ready.push_back(id);
         } else if subscriber.is_caught_up(source) {
             subscriber.state = State::Waiting { bookmarks: self.bookmarks };

@@ -1,4 +1,4 @@
-//! A set of partitions as a bitmap.
+//! A set of partitions as a bitmap. The heartbeats of feeds use it to name the partitions of a subscriber.
 
 use embergrid_types::PartitionId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
-//! A snapshot on its way to one subscriber.
+//! The scan that gives one subscriber its snapshot of a partition, while writes go on.
+//!
+//! The store is scanned one shard at a time, and only when the subscriber has read the whole log. So the rows
+//! of a shard show exactly the entries that were read before its scan. A change that is read later is sent if
+//! its shard has been scanned. Otherwise it is left out, because the scan of that shard will show it.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, MapId, Position};
@@ -10,21 +14,22 @@ use crate::{
     store::{Cursor, Reader},
 };
 
-/// The steps to scan a shard, and for each of its rows.
+/// The cost of scanning a shard, in steps of the feed's budget.
 const SHARD_STEPS: u64 = 100;
+/// The additional cost for each row of the shard.
 const ROW_STEPS: u64 = 20;
 
-/// The rows are scanned one shard at a time, each between two entries, so that for every shard it is known
-/// which changes its rows already show. Changes of shards that are still to be scanned are left to their
-/// scan.
+/// The progress of one subscriber's snapshot.
 #[derive(Debug)]
 pub(super) struct Scan {
-    /// Entries up to here are told, or shown by rows.
+    /// The last entry that was read. Each change up to here has been sent, or is shown by the rows of its
+    /// shard.
     pub(super) read: Position,
-    /// Rows of the last shard that are not sent yet.
+    /// The rows of the last scanned shard that are not sent yet.
     pub(super) rows: Rows,
+    /// The shard to scan next; `None` after the last one.
     next: Option<Cursor>,
-    /// Each of these shows every entry that was read when it was scanned, and none after it.
+    /// The shards that have been scanned.
     scanned: SmallVec<[Cursor; 4]>,
 }
 
@@ -38,11 +43,13 @@ impl Scan {
         }
     }
 
-    /// Scans one more shard, when all entries are read; false if all are scanned.
+    /// Scans the next shard into `rows`. Returns false if all shards are scanned. The whole log must have
+    /// been read.
     pub(super) fn next_shard(&mut self, source: &Source<'_>, map: MapId) -> Result<bool, Error> {
         let Some(cursor) = self.next else { return Ok(false) };
         let (records, next) = source.reader.scan(map, cursor)?;
         source.steps.spend(SHARD_STEPS + ROW_STEPS * records.len() as u64);
+
         debug_assert_eq!(self.read, source.log.last(), "entries read after the scan would undo newer rows");
         self.scanned.push(cursor);
         self.rows = records.into_iter();
@@ -50,11 +57,16 @@ impl Scan {
         Ok(true)
     }
 
-    /// Whether a change that is read now came after its shard was scanned.
+    /// Whether a change that is read now has to be sent: its row is in `map`, in a shard that was scanned
+    /// before the change.
     pub(super) fn is_unseen(&self, reader: &Reader, map: MapId, change: &Change) -> bool {
-        let Some((of, old, new)) = change.row() else { return false };
-        let Some(record) = new.or(old).filter(|_| of == map) else { return false };
-        let shard = reader.cursor_of(map, record.key());
-        shard.is_some_and(|shard| self.scanned.contains(&shard)) && !Mutant::SnapshotLosesChanges.is_on()
+        let Some((changed_map, old, new)) = change.row() else { return false };
+        if changed_map != map {
+            return false;
+        }
+
+        let Some(record) = new.or(old) else { return false };
+        let Some(shard) = reader.cursor_of(map, record.key()) else { return false };
+        self.scanned.contains(&shard) && !Mutant::SnapshotLosesChanges.is_on()
     }
 }

@@ -1,4 +1,14 @@
-//! The state of one subscription in one partition.
+//! One subscription in one partition: its position in the log, and its flow control. The feed calls
+//! [`Subscriber::serve`] whenever the subscriber may have something to receive.
+//!
+//! A subscriber first gets a snapshot of the rows, unless it resumes from a position, and then follows the
+//! log. If the log no longer reaches back to its position, which is an *overrun*, it begins again with a
+//! snapshot.
+//!
+//! Flow control is by *credits*, which count bytes. The subscriber grants a *window* of them, each event
+//! costs some, and the subscriber returns the used ones when it is asked to. A row or entry that costs more
+//! than the whole window needs a *loan*: the feed asks for the missing credits with [`Message::Blocked`], and
+//! gives back those that it does not spend with [`Message::Unused`].
 
 use std::{mem, vec};
 
@@ -17,9 +27,9 @@ use crate::{
     store::{NotServing, Record},
 };
 
-/// A subscriber is asked to return its credits once it has used one in so many of them. Returning them for
-/// each message would cost as much as the delivery. Waiting until they run out would stall the events for a
-/// round trip.
+/// A subscriber is asked to return its credits once it has used its window divided by this. Returning them
+/// for each message would cost as much as the delivery. Waiting until they run out would stall the events for
+/// a round trip.
 const RETURN_DIVISOR: u32 = 4;
 
 /// One subscriber of one partition.
@@ -32,27 +42,27 @@ pub(super) struct Subscriber {
     credits: u32,
     /// The credits that it has once it has returned those of all messages.
     window: u32,
-    /// The subscriber's window during a snapshot.
+    /// The narrower window that applies during a snapshot.
     pub(super) snapshot_window: u32,
-    /// The credits by which its window grows at the end of its snapshot.
+    /// The credits that were taken out of the window for the snapshot. They are added again at its end.
     withheld: u32,
     /// Whether the subscriber has been asked to return credits, and has given none since.
     is_asked: bool,
-    /// The next row or entry has cost more than its credits, and it has given none since.
+    /// Whether the next row or entry has cost more than its credits, and it has given none since.
     is_blocked: bool,
-    /// The credits beyond its window that it was asked for, less those spent since.
+    /// The loan: the credits beyond its window that it was asked for, less those spent since.
     borrowed: u32,
     phase: Phase,
-    /// Of the entry after those that are read.
+    /// The progress within the next entry, if a time slice has ended in the middle of it.
     partial: Partial,
-    /// None if the replica keeps nothing on disk.
+    /// Its access to the entries on disk; `None` if the replica keeps nothing on disk.
     pub(super) backlog: Option<Backlog>,
 }
 
 /// The place of a subscriber in its feed's schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It has work to do, and is queued for a turn.
+    /// It has work to do, and is queued to be served.
     Ready,
     /// It cannot go on yet: it needs credits or entries from disk, or its snapshot waits.
     Paused,
@@ -67,11 +77,13 @@ pub(super) enum State {
 /// The phase of a subscription.
 #[derive(Debug)]
 enum Phase {
-    /// Must be given a snapshot, after being told of the overrun if there was one.
+    /// The snapshot is yet to begin. If `overrun` is set, the subscriber is first told that it has missed
+    /// changes.
     Beginning { overrun: bool },
-    /// Is being given a snapshot.
+    /// The snapshot is being sent.
     Scanning(Scan),
-    /// Has been told of everything up to `told`; entries up to `read` are known not to concern it.
+    /// The subscriber follows the log. `told` is the last position that it was sent. The entries from there
+    /// up to `read` are known not to concern it.
     Following { told: Position, read: Position },
 }
 
@@ -79,9 +91,18 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct Served {
     pub(super) messages: Vec<Message>,
+    /// The error that ends the subscription, if there is one.
     pub(super) end: Option<Error>,
-    /// The turn ended before everything was sent.
+    /// The time slice ended before everything was sent.
     pub(super) is_interrupted: bool,
+}
+
+/// The outcome of one step in serving a subscriber.
+enum Next {
+    /// There may be more to send.
+    Continue,
+    /// Nothing can be sent until more entries, credits or a page from disk arrive, or the snapshot may go on.
+    Stop,
 }
 
 impl Subscriber {
@@ -101,6 +122,7 @@ impl Subscriber {
                 Some(position) => Phase::Following { told: position, read: position },
                 None => Phase::Beginning { overrun: true },
             },
+            // A replica with a disk finds out only when it reads whether it still has the entries.
             Start::After(position) if is_durable || source.log.after(position).is_ok() => {
                 let is_early = Mutant::ResumesTooEarly.is_on();
                 let read = if is_early { source.log.floor() } else { position };
@@ -108,6 +130,7 @@ impl Subscriber {
             }
             Start::After(_) => Phase::Beginning { overrun: true },
         };
+
         Subscriber {
             filter,
             kinds,
@@ -125,6 +148,7 @@ impl Subscriber {
         }
     }
 
+    /// Adds credits that the subscriber has returned or lent.
     pub(super) fn credit(&mut self, credits: u32) {
         self.credits = self.credits.saturating_add(credits);
         self.is_asked = false;
@@ -133,8 +157,8 @@ impl Subscriber {
 
     /// Asks for the used credits, if they are many or the next event needs them.
     ///
-    /// Only one request is outstanding at a time, and none while a loan is. So any credit that arrives
-    /// answers it.
+    /// Only one request is outstanding at a time, and none while a loan is requested. So any credits that
+    /// arrive answer it.
     pub(super) fn ask_for_credits(&mut self) -> Option<Message> {
         let used = self.window.saturating_sub(self.credits);
         let is_needed = self.is_blocked || used >= self.window / RETURN_DIVISOR;
@@ -146,7 +170,7 @@ impl Subscriber {
         Some(Message::CreditsWanted)
     }
 
-    /// The position that it was told last; `None` until its snapshot is complete.
+    /// The last position that the subscriber was sent; `None` until its snapshot is complete.
     pub(super) fn position(&self) -> Option<Position> {
         match self.phase {
             Phase::Following { told, .. } => Some(told),
@@ -164,25 +188,30 @@ impl Subscriber {
         self.has_credits() && matches!(self.phase, Phase::Following { read, .. } if read == source.log.last())
     }
 
-    /// Updates the positions after a wait. No entry up to `skipped` has concerned the subscriber, and
-    /// `bookmark` is the last position that heartbeats have told it meanwhile.
+    /// Updates the positions after a wait in the index. No entry up to `skipped` has concerned the
+    /// subscriber, and `bookmark` is the last position that heartbeats have sent it meanwhile.
     pub(super) fn end_wait(&mut self, skipped: Position, bookmark: Option<Position>) {
         if let Phase::Following { told, read } = &mut self.phase {
             *read = skipped;
-            *told = bookmark.unwrap_or(*told);
+            if let Some(bookmark) = bookmark {
+                *told = bookmark;
+            }
         }
     }
 
-    /// A bookmark for a subscriber that does not wait, if its position has advanced since the last message.
+    /// A bookmark, which is a message without events, if the subscriber's position has advanced since the
+    /// last message. Subscribers that wait in the index get theirs from heartbeats instead.
     pub(super) fn bookmark(&mut self) -> Option<Message> {
         let Phase::Following { told, read } = &mut self.phase else { return None };
         if told == read || self.credits == 0 {
             return None;
         }
-        Some(Message::Changes { after: mem::replace(told, *read), upto: *read, events: Vec::new() })
+
+        let after = mem::replace(told, *read);
+        Some(Message::Changes { after, upto: *read, events: Vec::new() })
     }
 
-    /// Sends the pending events, as far as its credits allow.
+    /// Produces the subscriber's next messages, as far as its credits and the time slice allow.
     pub(super) fn serve(&mut self, source: &Source<'_>, entries: &mut Entries<'_>) -> Served {
         let mut served = Served::default();
         while self.has_credits() {
@@ -191,102 +220,124 @@ impl Subscriber {
                 break;
             }
             match self.step(source, entries, &mut served.messages) {
-                Ok(true) => {}
-                Ok(false) => break,
+                Ok(Next::Continue) => {}
+                Ok(Next::Stop) => break,
                 Err(error) => {
                     served.end = Some(error);
                     break;
                 }
             }
         }
-        served.messages.extend(self.ask_for_credits());
 
-        // A subscriber that reads nothing would keep a page in every partition.
-        if let Some(backlog) = self.backlog.as_mut().filter(|_| !served.is_interrupted) {
+        if let Some(request) = self.ask_for_credits() {
+            served.messages.push(request);
+        }
+
+        // A page from disk is kept only for the next time slice. Otherwise a client that has stopped reading
+        // would hold one in every partition.
+        if !served.is_interrupted
+            && let Some(backlog) = &mut self.backlog
+        {
             backlog.drop_page();
         }
         served
     }
 
-    /// Returns false when there is nothing to send.
+    /// Does the next piece of work of the current phase. An error ends the subscription.
     fn step(
         &mut self,
         source: &Source<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
-    ) -> Result<bool, Error> {
+    ) -> Result<Next, Error> {
         match &self.phase {
             Phase::Beginning { overrun } => {
                 if *overrun && !Mutant::HidesOverrun.is_on() {
                     messages.push(Message::Overrun);
                 }
-                // It skips to the end of the log, past whatever changed the map's schema on the way.
+
+                // The subscriber skips to the end of the log, past any entry that has changed the map's
+                // schema.
                 self.filter.catch_up(source)?;
-                let at = source.log.last();
+                let log_end = source.log.last();
                 if self.kinds.contains(EventKind::Snapshot) {
-                    self.begin_snapshot(at);
+                    self.begin_snapshot(log_end);
                 } else {
-                    self.end_snapshot(at, messages);
+                    self.end_snapshot(log_end, messages);
                 }
-                Ok(true)
+                Ok(Next::Continue)
             }
             Phase::Scanning(_) => self.scan(source, entries, messages),
             Phase::Following { .. } => self.follow(source, entries, messages),
         }
     }
 
-    /// Reads on in the log.
+    /// Reads on in the log, and sends at most one message of changes.
     fn follow(
         &mut self,
         source: &Source<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
-    ) -> Result<bool, Error> {
-        let Phase::Following { told, read } = &mut self.phase else { return Ok(false) };
+    ) -> Result<Next, Error> {
+        let Phase::Following { told, read } = &mut self.phase else { return Ok(Next::Stop) };
         if *read == source.log.last() {
             self.return_loan(messages);
-            return Ok(false);
+            return Ok(Next::Stop);
         }
-        let log = self.backlog.as_mut().map_or(Some(source.log), |backlog| backlog.log(*read, source.log));
-        let Some(log) = log else { return Ok(false) };
+
+        // A subscriber that is behind the log in memory reads a page from disk, and may have to wait for it.
+        let log = match &mut self.backlog {
+            Some(backlog) => backlog.log(*read, source.log),
+            None => Some(source.log),
+        };
+        let Some(log) = log else { return Ok(Next::Stop) };
+
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         let source = &Source { log, ..*source };
         let reading = batch.read(&mut self.filter, &mut self.partial, source, entries, *read, |_| true);
-        let after = *told;
         if let Reading::UpTo(position) | Reading::Ended(position, _) = &reading {
             *read = *position;
         }
+
+        // The range begins where the last message ended, so it also covers the entries that had no events.
+        let after = *told;
         let upto = *read;
         if !batch.events.is_empty() {
             debug_assert!(after.seq < upto.seq, "changes cover an empty range");
             *told = upto;
-            self.spend_down_to(batch.left());
+            self.spend_down_to(batch.credits_left());
             messages.push(Message::Changes { after, upto, events: batch.events });
         } else if let Some(cost) = batch.unaffordable {
-            return Ok(self.wait_for_credits(cost, messages));
+            self.wait_for_credits(cost, messages);
+            return Ok(Next::Stop);
         }
+
         match reading {
-            Reading::UpTo(_) => Ok(true),
+            Reading::UpTo(_) => Ok(Next::Continue),
             Reading::Ended(_, error) => Err(error),
             Reading::Gone => {
                 self.phase = Phase::Beginning { overrun: true };
-                Ok(true)
+                Ok(Next::Continue)
             }
         }
     }
 
-    /// Rows of a scanned shard first, then what changed in the shards scanned so far, then the next shard.
+    /// Advances the snapshot. The rows of the last scanned shard come first, then the changes to the shards
+    /// that are scanned so far, and only then the next shard.
     fn scan(
         &mut self,
         source: &Source<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
-    ) -> Result<bool, Error> {
-        let Phase::Scanning(scan) = &mut self.phase else { return Ok(false) };
+    ) -> Result<Next, Error> {
+        let Phase::Scanning(scan) = &mut self.phase else { return Ok(Next::Stop) };
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
-        if batch.fill(&self.filter, &mut scan.rows)? {
-            return Ok(self.send(batch, messages));
+
+        let had_rows = batch.fill(&self.filter, &mut scan.rows)?;
+        if had_rows {
+            return Ok(self.send_snapshot_batch(batch, messages));
         }
+
         if scan.read != source.log.last() {
             let map = self.filter.map();
             let read = scan.read;
@@ -296,74 +347,83 @@ impl Subscriber {
                 Reading::Ended(_, error) => return Err(error),
                 Reading::Gone => self.phase = Phase::Beginning { overrun: true },
             }
-            return Ok(self.send(batch, messages));
+            return Ok(self.send_snapshot_batch(batch, messages));
         }
-        // A snapshot waits for the removal of overdue rows (rule 108). It tries again with each heartbeat.
+
+        // Rows that had expired before this primary got its lease are overdue, and no client may see them
+        // (rule 108). The snapshot waits for their removal, and tries again with each heartbeat.
         if source.reader.check_not_overdue(self.filter.map()) == Err(NotServing::Overdue) {
             // The check may have visited many rows, and a thousand waiting snapshots must not delay the
             // writes.
             source.steps.spend(source.reader.len(self.filter.map())? as u64);
-            return Ok(false);
+            return Ok(Next::Stop);
         }
-        if scan.next_shard(source, self.filter.map())? {
-            return Ok(true);
+
+        let has_scanned_shard = scan.next_shard(source, self.filter.map())?;
+        if !has_scanned_shard {
+            let position = scan.read;
+            self.end_snapshot(position, messages);
         }
-        let at = scan.read;
-        self.end_snapshot(at, messages);
-        Ok(true)
+        Ok(Next::Continue)
     }
 
-    fn begin_snapshot(&mut self, at: Position) {
-        self.phase = Phase::Scanning(Scan::new(at));
+    fn begin_snapshot(&mut self, position: Position) {
+        self.phase = Phase::Scanning(Scan::new(position));
 
-        // Credits that are on their way cannot be withheld.
+        // Narrow the window to `snapshot_window`. Credits that are in flight cannot be withheld.
         let withheld = self.window.saturating_sub(self.snapshot_window).min(self.credits);
         self.withheld += withheld;
         self.window -= withheld;
         self.credits -= withheld;
     }
 
-    fn end_snapshot(&mut self, at: Position, messages: &mut Vec<Message>) {
-        messages.push(Message::SnapshotEnd { at });
-        self.phase = Phase::Following { told: at, read: at };
+    fn end_snapshot(&mut self, position: Position, messages: &mut Vec<Message>) {
+        messages.push(Message::SnapshotEnd { at: position });
+        self.phase = Phase::Following { told: position, read: position };
 
         let withheld = mem::take(&mut self.withheld);
         self.window += withheld;
         self.credits = self.credits.saturating_add(withheld);
     }
 
-    fn send(&mut self, batch: Batch, messages: &mut Vec<Message>) -> bool {
+    /// Sends a batch as part of the snapshot, or waits for credits if not even its first event was
+    /// affordable.
+    fn send_snapshot_batch(&mut self, batch: Batch, messages: &mut Vec<Message>) -> Next {
         if !batch.events.is_empty() {
-            self.spend_down_to(batch.left());
+            self.spend_down_to(batch.credits_left());
             messages.push(Message::Snapshot { events: batch.events });
         } else if let Some(cost) = batch.unaffordable {
-            return self.wait_for_credits(cost, messages);
+            self.wait_for_credits(cost, messages);
+            return Next::Stop;
         }
-        true
+        Next::Continue
     }
 
-    /// Handles a row or entry that costs more than the remaining credits. Usually the subscriber returns
-    /// enough once it has read its messages; otherwise it is asked for more. Returns false, as nothing more
-    /// can be sent.
-    fn wait_for_credits(&mut self, cost: u32, messages: &mut Vec<Message>) -> bool {
+    /// Blocks the subscriber at a row or entry that costs more than the remaining credits.
+    fn wait_for_credits(&mut self, cost: u32, messages: &mut Vec<Message>) {
         self.is_blocked = true;
         self.return_loan(messages);
+
+        // Usually the subscriber returns enough credits once it has read its messages. If it has none left to
+        // return, only a loan helps.
         if self.credits >= self.window {
             self.borrowed = cost - self.credits;
             messages.push(Message::Blocked { credits: self.borrowed });
         }
-        false
     }
 
-    fn spend_down_to(&mut self, left: u32) {
-        self.borrowed = self.borrowed.saturating_sub(self.credits - left);
-        self.credits = left;
+    /// Pays for a message. Borrowed credits are spent first.
+    fn spend_down_to(&mut self, credits_left: u32) {
+        let spent = self.credits - credits_left;
+        self.borrowed = self.borrowed.saturating_sub(spent);
+        self.credits = credits_left;
     }
 
     /// Returns the borrowed credits that are left. Other partitions of the subscription may be waiting for
     /// them.
     fn return_loan(&mut self, messages: &mut Vec<Message>) {
-        let credits = mem::take(&mut self.borrowed).min(self.credits.saturating_sub(self.window));
+        let beyond_window = self.credits.saturating_sub(self.window);
+        let credits = mem::take(&mut self.borrowed).min(beyond_window);
         if credits > 0 {
             self.credits -= credits;
             messages.push(Message::Unused { credits });

@@ -1,20 +1,25 @@
-//! Tokens: where a subscription stands in every partition, in a form that users can keep. To the signed part
-//! below, a client may add later positions, see [`ResumeToken`].
+//! Resume tokens: the position of a subscription in every partition, as text that a user can keep and present
+//! to any node of the cluster.
+//!
+//! A token is signed with a key that all nodes share. A client may append later positions to the signed part:
+//! see [`ResumeToken`]. The signed part has this layout, with sizes in bytes:
 //!
 //! ```text
 //! version (1) = 1, cluster (8), map (4), filter (8), partition count (varint)
-//! runs of equal (generation, epoch): run length, generation, epoch (varints), until all partitions are covered
+//! runs of partitions with equal generation and epoch, until all partitions are covered:
+//!     run length, generation, epoch (varints)
 //! seq of each partition (varints)
 //! signature (16): keyed BLAKE3 of everything before it, cut to 128 bits
 //! ```
-//! All of it in URL-safe base64 without padding. Integers are little-endian; varints are LEB128.
+//!
+//! All of it is encoded as URL-safe base64 without padding. Integers are little-endian; varints are LEB128.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use embergrid_types::{Epoch, Error, Generation, MapId, Position, Result, ResumeToken, Seq};
 
 const VERSION: u8 = 1;
 const SIGNATURE_BYTES: usize = 16;
-/// The most partitions that a token can speak of.
+/// The most partitions that a token can cover.
 const MAX_PARTITIONS: usize = 1 << 16;
 /// The longest token accepted, in characters.
 pub const MAX_TOKEN_BYTES: usize = 1 << 20;
@@ -47,18 +52,18 @@ impl std::fmt::Debug for TokenKey {
 /// The position of a subscription in every partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The cluster it is of.
+    /// The id of the cluster that has issued the token.
     pub cluster: u64,
-    /// The map it reads.
+    /// The map that the subscription reads.
     pub map: MapId,
     /// XXH3-64 of the predicate's text.
     pub filter: u64,
-    /// By partition.
+    /// The positions, indexed by partition.
     pub positions: Vec<Position>,
 }
 
 impl Token {
-    /// The token as text.
+    /// Encodes and signs the token.
     pub fn encode(&self, key: &TokenKey) -> String {
         let mut body = Vec::with_capacity(32 + self.positions.len() * 3);
         body.push(VERSION);
@@ -66,7 +71,8 @@ impl Token {
         body.extend_from_slice(&self.map.0.to_le_bytes());
         body.extend_from_slice(&self.filter.to_le_bytes());
         put_varint(&mut body, self.positions.len() as u64);
-        for run in self.positions.chunk_by(|a, b| tenure(a) == tenure(b)) {
+
+        for run in self.positions.chunk_by(|a, b| (a.generation, a.epoch) == (b.generation, b.epoch)) {
             let Some(first) = run.first() else { continue };
             put_varint(&mut body, run.len() as u64);
             put_varint(&mut body, u64::from(first.generation.0));
@@ -75,16 +81,18 @@ impl Token {
         for position in &self.positions {
             put_varint(&mut body, position.seq.0);
         }
+
         body.extend_from_slice(&key.sign(&body));
         BASE64_URL_SAFE_NO_PAD.encode(body)
     }
 
-    /// Reads a token that came from outside.
+    /// Decodes a token that a client has presented, and verifies its signature.
     pub fn decode(text: &str, key: &TokenKey) -> Result<Token> {
         let refuse = |what: &str| {
             Err(Error::invalid(format!("the token {what}"))
                 .hint("use a token of this cluster unchanged, or subscribe without one"))
         };
+
         if text.len() > MAX_TOKEN_BYTES {
             return refuse("is too long");
         }
@@ -93,10 +101,13 @@ impl Token {
         let Some((body, signature)) = bytes.split_last_chunk::<SIGNATURE_BYTES>() else {
             return refuse("is cut short");
         };
+
         if !constant_time_eq(&key.sign(body), signature) {
             return refuse("is not signed by this cluster");
         }
         let Some(mut token) = (Fields { rest: body }).token() else { return refuse("is malformed") };
+
+        // The positions that the client has appended replace the signed ones.
         for (partition, position) in since {
             match token.positions.get_mut(usize::from(partition.0)) {
                 Some(known) => *known = position,
@@ -107,11 +118,7 @@ impl Token {
     }
 }
 
-fn tenure(position: &Position) -> (Generation, Epoch) {
-    (position.generation, position.epoch)
-}
-
-/// Compares without telling by its duration where the two differ.
+/// Compares two signatures in constant time, so that the duration does not reveal where they differ.
 fn constant_time_eq(a: &[u8; SIGNATURE_BYTES], b: &[u8; SIGNATURE_BYTES]) -> bool {
     a.iter().zip(b).fold(0, |differences, (a, b)| differences | (a ^ b)) == 0
 }
@@ -124,6 +131,7 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
+/// A parser of the signed body of a token. Each method returns `None` if the bytes are malformed.
 struct Fields<'a> {
     rest: &'a [u8],
 }
@@ -136,16 +144,22 @@ impl Fields<'_> {
         let cluster = u64::from_le_bytes(self.take()?);
         let map = MapId(u32::from_le_bytes(self.take()?));
         let filter = u64::from_le_bytes(self.take()?);
-        let count = usize::try_from(self.varint()?).ok().filter(|count| *count <= MAX_PARTITIONS)?;
+        let count = usize::try_from(self.varint()?).ok()?;
+        if count > MAX_PARTITIONS {
+            return None;
+        }
+
         let mut positions: Vec<Position> = Vec::with_capacity(count);
         while positions.len() < count {
-            let run = usize::try_from(self.varint()?)
-                .ok()
-                .filter(|run| (1..=count - positions.len()).contains(run))?;
+            let run_length = usize::try_from(self.varint()?).ok()?;
+            if run_length == 0 || run_length > count - positions.len() {
+                return None;
+            }
             let generation = Generation(u32::try_from(self.varint()?).ok()?);
             let epoch = Epoch(self.varint()?);
-            positions.resize(positions.len() + run, Position { generation, epoch, seq: Seq(0) });
+            positions.resize(positions.len() + run_length, Position { generation, epoch, seq: Seq(0) });
         }
+
         for position in &mut positions {
             position.seq = Seq(self.varint()?);
         }
@@ -163,6 +177,7 @@ impl Fields<'_> {
         for shift in (0..64).step_by(7) {
             let [byte] = self.take::<1>()?;
             let bits = u64::from(byte & 0x7f);
+            // The tenth byte may have bits that do not fit into 64.
             if bits << shift >> shift != bits {
                 return None;
             }

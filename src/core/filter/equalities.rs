@@ -1,8 +1,9 @@
 //! The equalities of a condition, such as `shop = 17` in `shop = 17 AND amount > 100`.
 //!
-//! A row can satisfy the condition only if it has the required values in these columns. The values are hashed
-//! together, so that a feed finds the subscribers of a row by one lookup, and need not evaluate the condition
-//! of each.
+//! A row can satisfy the condition only if it has the required values in these columns, its *subjects*. The
+//! values are hashed together. A feed, which sends the changes of a partition to its subscribers, indexes
+//! them by these hashes. So it finds the subscribers of a row by the row's hash, and need not evaluate the
+//! condition of each.
 
 use embergrid_base::row::{RowRef, Schema};
 use embergrid_definitions::expr::{Predicate, Value};
@@ -19,8 +20,9 @@ const MAX_HASHES: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subjects {
     map: MapId,
-    /// The schema that numbers the columns; none for a plain map.
+    /// The schema that numbers the columns, or `None` for a plain map.
     schema: Option<SchemaId>,
+    /// Whether the row's key is one of the subjects.
     has_key: bool,
     columns: SmallVec<[usize; 2]>,
 }
@@ -58,6 +60,7 @@ impl Equalities {
             return false;
         }
 
+        // The hash of the earlier subjects is the seed for the next one, here and in `hash_row`.
         let mut combined = SmallVec::new();
         for seed in &self.hashes {
             for value in &values {

@@ -1,4 +1,9 @@
-//! PURE: row filter: the rows of one map that satisfy a SQL condition.
+//! PURE: a row filter, which selects the rows of one map that satisfy a SQL condition.
+//!
+//! A filter may outlive the schema that it was compiled for. It can read the rows of all earlier schemas of
+//! its map, but fails on a row of a later one, and must then be [upgraded](RowFilter::upgrade).
+//!
+//! The work of expressions is measured in *steps*, and charged to a [`StepBudget`] of the caller.
 
 mod equalities;
 
@@ -12,18 +17,18 @@ pub(crate) use equalities::{Equalities, Subjects};
 
 use crate::store::Record;
 
-/// The steps to read a row, beside those of the condition.
+/// The steps that are charged for reading a row, in addition to those of the condition.
 const READ_STEPS: u64 = 100;
 
 /// Selects rows of one map by a SQL condition. Queries, jobs and subscriptions share it.
 #[derive(Clone, Debug)]
 pub struct RowFilter {
     map: MapId,
-    /// The schema that reads the rows; none for a plain map.
+    /// The schema that reads the rows, or `None` for a plain map, whose values are bytes.
     schema: Option<Arc<Schema>>,
-    /// None selects every row.
+    /// The condition. Without one, every row is selected.
     predicate: Option<Arc<Predicate>>,
-    /// The value of `now()`; none where it is refused.
+    /// The value of `now()`, or `None` where that function is refused.
     now: Option<Timestamp>,
     equalities: Arc<Equalities>,
 }
@@ -35,7 +40,7 @@ impl RowFilter {
         RowFilter::new(map, condition, None)
     }
 
-    /// The same for a query or a job, in which `now()` has this value.
+    /// Like [`compile`](Self::compile), but for a query or a job, in which `now()` has this value.
     pub fn compile_at(map: &Map, condition: Option<&str>, now: Timestamp) -> Result<RowFilter> {
         RowFilter::new(map, condition, Some(now))
     }
@@ -53,26 +58,27 @@ impl RowFilter {
         self.map
     }
 
-    /// The condition; none if it selects every row.
+    /// The condition, or `None` if the filter selects every row.
     pub fn predicate(&self) -> Option<&Predicate> {
         self.predicate.as_deref()
     }
 
-    /// The values that the condition requires of the key and of columns.
+    /// The values that the condition requires of the key and of columns, such as the 17 in `shop = 17`.
     pub(crate) fn equalities(&self) -> &Equalities {
         &self.equalities
     }
 
-    /// The hash by which a row is compared with the [`equalities`](Self::equalities); `None` if it may
-    /// satisfy any of them.
+    /// The hash by which a row is compared with the [`equalities`](Self::equalities). Returns `None` if the
+    /// row may satisfy any of them.
     pub(crate) fn hash_row(&self, record: &Record) -> Option<u64> {
         self.equalities.hash_row(self.schema.as_deref(), record)
     }
 
     /// Compiles the condition again if the map has a later schema, which reads the rows of all earlier ones.
     pub fn upgrade(&mut self, map: &Map) -> Result<()> {
-        let id = |schema: Option<&Arc<Schema>>| schema.map(|schema| schema.id());
-        if id(map.schema()) > id(self.schema.as_ref()) {
+        let map_schema = map.schema().map(|schema| schema.id());
+        let own_schema = self.schema.as_ref().map(|schema| schema.id());
+        if map_schema > own_schema {
             let condition = self.predicate.as_ref().map(|predicate| predicate.text().to_owned());
             *self = RowFilter::new(map, condition.as_deref(), self.now)?;
         }
@@ -85,19 +91,25 @@ impl RowFilter {
     /// `invalid`, with the row's key, if the condition fails on it; `unavailable` if the row has a later
     /// schema than the filter.
     pub fn matches(&self, record: &Record, steps: &StepBudget) -> Result<bool> {
-        self.evaluate(record, steps)?.or_else(|error| {
-            let key = KeyRef::from_packed(record.key())?;
-            Err(error.within(format_args!("row {key}")))
-        })
+        match self.evaluate(record, steps)? {
+            Ok(is_selected) => Ok(is_selected),
+            Err(error) => {
+                let key = KeyRef::from_packed(record.key())?;
+                Err(error.within(format_args!("row {key}")))
+            }
+        }
     }
 
-    /// Like [`matches`](Self::matches), but the inner error is that of the condition, without the key.
+    /// Like [`matches`](Self::matches), but tells the errors apart. The outer one says that the row cannot be
+    /// read. The inner one is that of the condition, without the row's key.
     #[inline]
     pub(crate) fn evaluate(&self, record: &Record, steps: &StepBudget) -> Result<Result<bool>> {
         steps.spend(READ_STEPS);
         let Some(predicate) = &self.predicate else { return Ok(Ok(true)) };
+
         let key = KeyRef::from_packed(record.key())?;
-        Ok(predicate.matches(&scanned_source(self.schema.as_deref(), record, key, steps)?))
+        let row = scanned_source(self.schema.as_deref(), record, key, steps)?;
+        Ok(predicate.matches(&row))
     }
 }
 
@@ -119,7 +131,7 @@ pub(crate) fn scanned_source<'a>(
 /// Reads a row that a scan has found.
 ///
 /// # Errors
-/// `unavailable` if it has a later schema: the scan must be compiled again.
+/// `unavailable` if the row has a later schema than `schema`: the scan must be compiled again.
 pub fn read_scanned<'a>(schema: &'a Schema, record: &'a Record) -> Result<RowRef<'a>> {
     RowRef::trusted(schema, record.value()).map_err(|error| Error::unavailable(error.message))
 }

@@ -1,4 +1,11 @@
-//! Dead letters: the records that a connector has given up, as rows of a map.
+//! Dead letters: the records that a connector has given up, stored as rows of a map.
+//!
+//! A connector does not stop at one bad record. It stores the record with its error in the map `NAME-dead`,
+//! and goes on. Users can query that map, and have the connector *retry* the letters once the cause is
+//! removed.
+//!
+//! Users may also write to that map, so a retry cannot trust its rows. Each letter therefore has an
+//! [`Envelope`] with the data for its retry, and is *sealed* by a MAC under the connector's key.
 
 use bytes::Bytes;
 use embergrid_base::{
@@ -12,27 +19,29 @@ use serde::{Deserialize, Serialize};
 use super::Postmark;
 use crate::store::Record;
 
-/// The most bytes of a letter's error, and of the name of its split.
+/// The most bytes that a letter keeps of its error, and of the name of its split.
 const TEXT_BYTES: usize = 4 << 10;
-/// The bytes that a row has left for a record and its context.
+/// The bytes of a letter's row that are left for the record and its context, beside the texts and the small
+/// columns.
 const CONTENT_BYTES: usize = MAX_ROW_BYTES - 3 * TEXT_BYTES;
 
 /// A record that a source could not write to its map, or a sink to its target.
 ///
 /// The map `NAME-dead` has the key `id` (str) and the columns `split`, `offset`, `error` (str), `record`
-/// (bytes), `time` and `envelope` (bytes). The last is a MAC of id, record and [`Envelope`], followed by
-/// that: users may write to the map too.
+/// (bytes), `time` and `envelope` (bytes). The last holds a MAC over the id, the record and the encoded
+/// [`Envelope`], followed by that envelope.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The key. It is the same whenever the record is read again, so that the letter is stored once.
     pub id: String,
-    /// The name of the record's split; for a sink, its partition.
+    /// The name of the record's *split*, the ordered sequence that it was read from, such as a file. For a
+    /// sink, the row's partition.
     pub split: String,
-    /// Its offset; for a sink, the version of its row.
+    /// The record's offset in its split. For a sink, the version of the row.
     pub offset: String,
-    /// The reason, with the remedy.
+    /// The reason why the record was given up, with the remedy.
     pub error: String,
-    /// The record.
+    /// The bytes of the record.
     pub record: Bytes,
     /// The letter's place among the letters of its connector.
     pub place: Place,
@@ -42,7 +51,7 @@ pub struct DeadLetter {
     pub context: Vec<u8>,
 }
 
-/// The order in which the letters of a row are retried.
+/// The position of a letter's record. The letters for one row are retried in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     /// The id of the split; for a sink, the partition.
@@ -58,7 +67,7 @@ pub struct Envelope {
     pub place: Place,
     /// See [`DeadLetter::is_reread`].
     pub is_reread: bool,
-    /// The circumstances in which the letter was stored.
+    /// The time at which the letter was stored, and the state of the connector's map then.
     pub postmark: Postmark,
     /// Whether the letter has only the beginning of its record.
     pub is_cut: bool,
@@ -67,32 +76,35 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// The envelope of a row of letters, without verifying it.
+    /// Decodes the envelope of a stored letter, without verifying its seal.
     pub fn peek(schema: &Schema, letter: &Record) -> Option<Self> {
-        codec::decode(bytes_of(schema, letter, "envelope")?.get(blake3::OUT_LEN..)?).ok()
+        let sealed = bytes_of(schema, letter, "envelope")?;
+        let after_mac = sealed.get(blake3::OUT_LEN..)?;
+        codec::decode(after_mac).ok()
     }
 
-    /// The envelope and the record of a row of letters.
+    /// Verifies the seal of a stored letter, and returns its envelope and its record.
     ///
     /// # Errors
-    /// `invalid` unless the connector with this key has written both, under that id.
+    /// `invalid` unless the connector with this key has written both, under the letter's id.
     pub fn open(schema: &Schema, letter: &Record, key: &SealKey) -> Result<(Self, Bytes)> {
-        let verified = || {
-            let record = bytes_of(schema, letter, "record")?;
-            let (mac, envelope) =
-                bytes_of(schema, letter, "envelope")?.split_first_chunk::<{ blake3::OUT_LEN }>()?;
-            (key.mac(&[letter.key(), record, envelope]) == *mac).then_some((envelope, record))
-        };
-        let (envelope, record) = verified().ok_or_else(|| {
-            Error::invalid("the connector has not written this letter, or its record was changed since")
-                .hint("write the row yourself, and remove the letter")
-        })?;
-        Ok((codec::decode(envelope)?, Bytes::copy_from_slice(record)))
+        if let Some(record) = bytes_of(schema, letter, "record")
+            && let Some(sealed) = bytes_of(schema, letter, "envelope")
+            && let Some((mac, envelope)) = sealed.split_first_chunk::<{ blake3::OUT_LEN }>()
+            && key.mac(&[letter.key(), record, envelope]) == *mac
+        {
+            return Ok((codec::decode(envelope)?, Bytes::copy_from_slice(record)));
+        }
+
+        Err(Error::invalid("the connector has not written this letter, or its record was changed since")
+            .hint("write the row yourself, and remove the letter"))
     }
 }
 
+/// The value of a `bytes` column of a stored letter, or `None` if it has no such value.
 fn bytes_of<'a>(schema: &'a Schema, letter: &'a Record, column: &str) -> Option<&'a [u8]> {
-    match RowRef::trusted(schema, letter.value()).ok()?.value(schema.column(column)?) {
+    let row = RowRef::trusted(schema, letter.value()).ok()?;
+    match row.value(schema.column(column)?) {
         Scalar::Bytes(bytes) => Some(bytes),
         _ => None,
     }
@@ -101,27 +113,37 @@ fn bytes_of<'a>(schema: &'a Schema, letter: &'a Record, column: &str) -> Option<
 impl DeadLetter {
     /// The bytes that a letter keeps of a record that does not fit its row.
     pub const RECORD_BYTES: usize = 64 << 10;
-    /// A connector fails rather than add to so many letters: the format of its records has probably changed.
+    /// The number of letters at which a connector fails instead of adding more: the format of its records has
+    /// probably changed.
     pub const MAX_ROWS: u64 = 10_000;
     /// The same limit in bytes.
     pub const MAX_BYTES: u64 = 64 << 20;
 
-    /// The id for a record that cannot be decoded. No watermark passes the record before its letter is
-    /// committed, so a partition that loses the letter has the record read again.
+    /// The id for a record that cannot be decoded.
+    ///
+    /// The letter may be stored in any partition. No partition's *watermark*, the last offset that it has
+    /// applied, passes the record before the letter is committed. So if the letter's partition loses it, it
+    /// also loses that progress, and the record is read again.
     pub fn id_of_rejected(split: SplitId, offset: Offset) -> String {
         format!("{split}:{offset}")
     }
 
-    /// The id for a record that a partition has refused. Its last number is chosen so that the letter is
-    /// stored in that partition: any other could lose it in a power loss, while this one keeps a watermark
-    /// beyond the record (protocol rule 73).
+    /// The id for a record that `partition` has refused.
+    ///
+    /// The id ends in a number that is chosen so that the letter is stored in that same partition (protocol
+    /// rule 73). Any other could lose the letter in a power loss, while this one keeps a watermark beyond the
+    /// record. The record would then be skipped when it is read again, and be stored nowhere.
     pub fn id_of_refused(split: SplitId, offset: Offset, partition: PartitionId, partitions: u16) -> String {
-        let is_there = |id: &String| {
-            Key::new(KeyRef::Str(id), None).is_ok_and(|key| partition_of(&key, partitions) == partition)
-        };
-        // All of these miss with a probability of e^-64.
-        let mut ids = (0..64 * u32::from(partitions)).map(|number| format!("{split}:{offset}:{number}"));
-        ids.find(is_there).unwrap_or_else(|| Self::id_of_rejected(split, offset))
+        for number in 0..64 * u32::from(partitions) {
+            let id = format!("{split}:{offset}:{number}");
+            if Key::new(KeyRef::Str(&id), None).is_ok_and(|key| partition_of(&key, partitions) == partition) {
+                return id;
+            }
+        }
+
+        // Each number hits the partition with a probability of 1 / `partitions`, so the chance that all miss
+        // is about e^-64.
+        Self::id_of_rejected(split, offset)
     }
 
     /// The key of its row.
@@ -137,7 +159,7 @@ impl DeadLetter {
         self.error.len() + self.record.len() + self.context.len()
     }
 
-    /// The part of an error that fits a letter.
+    /// Cuts a text, such as an error, to the length that a letter keeps.
     pub fn shortened(text: &str) -> &str {
         &text[..text.floor_char_boundary(TEXT_BYTES)]
     }
@@ -147,10 +169,15 @@ impl DeadLetter {
     /// # Errors
     /// `invalid` if the schema is not that of dead letters.
     pub fn row(&self, schema: &Schema, postmark: Postmark, key: &SealKey) -> Result<Vec<u8>> {
+        // Fit the content into one row. A context that is too long is dropped, and then a record that is too
+        // long is cut.
         let context = if self.context.len() <= CONTENT_BYTES { self.context.clone() } else { Vec::new() };
-        let room = CONTENT_BYTES - context.len();
-        let is_cut = self.record.len() > room;
-        let record = if is_cut { &self.record[..room.min(Self::RECORD_BYTES)] } else { &self.record[..] };
+        let bytes_left = CONTENT_BYTES - context.len();
+        let is_cut = self.record.len() > bytes_left;
+        let record =
+            if is_cut { &self.record[..bytes_left.min(Self::RECORD_BYTES)] } else { &self.record[..] };
+
+        // The MAC covers the id too, so a sealed letter cannot be copied to another key.
         let envelope = codec::encode(&Envelope {
             place: self.place,
             is_reread: self.is_reread,
@@ -160,6 +187,7 @@ impl DeadLetter {
         })?;
         let mac = key.mac(&[self.key()?.packed(), record, &envelope]);
         let sealed = [mac.as_bytes().as_slice(), &envelope].concat();
+
         let mut row = Builder::new(schema);
         row.set_named("split", Scalar::Str(Self::shortened(&self.split)))?;
         row.set_named("offset", Scalar::Str(&self.offset))?;

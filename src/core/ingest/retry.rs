@@ -1,7 +1,13 @@
-//! Decides whether the dead letter of a source may still be written (protocol rule 100).
+//! Decides whether a *dead letter*, a record that a source has given up, may still be written to its map when
+//! a user retries it (protocol rule 100).
 //!
-//! Later records have overtaken it, and rows do not say which record wrote them. So a letter is written only
-//! where it can undo nothing, and is otherwise held for its user.
+//! The source has gone on since, so later records have overtaken the letter, and rows do not say which record
+//! wrote them. So a letter is written only where it can undo nothing. Otherwise it is *held*: it stays a
+//! letter, and its user decides.
+//!
+//! A key without a row is the harder case. A later record may have written the row, which was then removed,
+//! erased or has expired, and none of that leaves a trace. Writing the letter would bring the row back. So
+//! each letter is stored with a [`Postmark`], and a retry compares that with the present one.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -16,7 +22,7 @@ use crate::{
     store::Record,
 };
 
-/// A bound on the difference between the cluster times of two nodes (rule 56).
+/// A bound on the difference between the cluster times of two nodes, in milliseconds (protocol rule 56).
 const SKEW_MS: i64 = 5_000;
 
 /// The state of a map at one time, as far as it tells how rows may vanish without a trace.
@@ -24,37 +30,42 @@ const SKEW_MS: i64 = 5_000;
 pub struct Postmark {
     /// The time of day.
     pub time: Timestamp,
+    /// The id of the cluster. It differs after a backup was restored into another one.
     cluster: u64,
-    /// The number of erasures that have begun.
+    /// The number of the map's erasures that have begun.
     erasures: u32,
-    /// The least time for which a written row stays; none if it stays for ever.
+    /// The least time for which a written row stays in the map; `None` if it stays for ever.
     lifetime_ms: Option<u64>,
 }
 
 impl Postmark {
-    /// The state of a map of this catalog.
+    /// The state that a map has in `catalog`, at `time`.
     pub fn new(catalog: &Catalog, map: &Map, time: Timestamp) -> Self {
+        // The map counts an erasure only when that has removed its rows, so those that are still removing are
+        // added.
         let erasing = catalog
             .jobs()
             .filter(|job| job.map == map.id && job.stage == JobStage::EraseRows && !job.state.is_over());
-        let eviction = (map.when_full == WhenFull::Evict).then_some(0);
-        Postmark {
-            time,
-            cluster: catalog.cluster,
-            erasures: map.erasures.wrapping_add(erasing.count() as u32),
-            lifetime_ms: [map.expiry.ttl_ms, map.expiry.max_idle_ms, eviction].into_iter().flatten().min(),
-        }
+        let erasures = map.erasures.wrapping_add(erasing.count() as u32);
+
+        // A map that evicts may lose a row at any time.
+        let eviction_ms = (map.when_full == WhenFull::Evict).then_some(0);
+        let lifetime_ms =
+            [map.expiry.ttl_ms, map.expiry.max_idle_ms, eviction_ms].into_iter().flatten().min();
+
+        Postmark { time, cluster: catalog.cluster, erasures, lifetime_ms }
     }
 }
 
 /// The circumstances of one letter's retry.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
-    /// The postmark of the letter.
+    /// The postmark with which the letter was stored.
     pub stored: Postmark,
     /// The postmark of the present.
     pub now: Postmark,
-    /// Whether the record was read from its origin just now, so that no row is newer.
+    /// Whether the record was read again from the upstream database just now, so that no row of the map is
+    /// newer.
     pub is_current: bool,
     /// See [`DeadLetter::is_reread`](super::DeadLetter::is_reread).
     pub is_reread: bool,
@@ -67,7 +78,7 @@ pub struct Retry {
 pub enum Ruling {
     /// The letter is written, unless its key changes meanwhile.
     Write,
-    /// The record stays a letter, unless its user insists.
+    /// The record stays a letter, unless its user forces the retry.
     Hold(Hold),
 }
 
@@ -78,7 +89,7 @@ pub enum Hold {
     Overwritten,
     /// The letter has no row, and a later record may have removed that.
     Removed,
-    /// An erasure began after it.
+    /// An erasure of the map has begun since the letter was stored.
     Erased,
     /// The letter is older than the lifetime of rows.
     Expired,
@@ -89,38 +100,58 @@ pub enum Hold {
 }
 
 impl Retry {
-    /// Judges a record by the stored row of its key.
+    /// Decides whether the operation of a letter may be written, given the row that its key has now.
     pub fn judge(&self, map: &MapView, op: &RecordOp, row: Option<&Record>) -> Ruling {
-        match (row, op) {
-            (None, _) if op.row().is_none() => Ruling::Write,
-            (None, _) => self.doubt().map_or(Ruling::Write, Ruling::Hold),
-            (Some(_), _) if self.is_current => Ruling::Write,
-            (Some(row), RecordOp::Update(patch)) if undoes_nothing(map, patch, row) => Ruling::Write,
-            (Some(_), _) => Ruling::Hold(Hold::Overwritten),
+        let Some(row) = row else {
+            // An update or a removal creates no row, so it cannot bring one back.
+            if op.row().is_none() {
+                return Ruling::Write;
+            }
+            return match self.doubt() {
+                Some(hold) => Ruling::Hold(hold),
+                None => Ruling::Write,
+            };
+        };
+
+        // The stored row may come from a later record, unless the letter's was read just now.
+        if self.is_current {
+            return Ruling::Write;
+        }
+        match op {
+            RecordOp::Update(patch) if undoes_nothing(map, patch, row) => Ruling::Write,
+            _ => Ruling::Hold(Hold::Overwritten),
         }
     }
 
-    /// The way in which an absent row may have existed, or been deleted, since the letter was stored.
+    /// Returns the way in which an absent row may have come and gone since the letter was stored, if there is
+    /// any.
     fn doubt(&self) -> Option<Hold> {
         let Retry { stored, now, .. } = self;
-        let since = Timestamp(stored.time.0.saturating_sub(SKEW_MS));
-        let mut lifetimes = stored.lifetime_ms.into_iter().chain(now.lifetime_ms);
         if stored.erasures != now.erasures {
-            Some(Hold::Erased)
-        } else if stored.cluster != now.cluster {
-            Some(Hold::Restored)
-        } else if self.is_reread {
-            Some(Hold::Reread)
-        } else if self.removes_rows && !self.is_current && !Mutant::RetriesRemovedRows.is_on() {
-            Some(Hold::Removed)
-        } else {
-            lifetimes.any(|ms| now.time.0.abs_diff(since.0) >= ms).then_some(Hold::Expired)
+            return Some(Hold::Erased);
         }
+        if stored.cluster != now.cluster {
+            return Some(Hold::Restored);
+        }
+        if self.is_reread {
+            return Some(Hold::Reread);
+        }
+        if self.removes_rows && !self.is_current && !Mutant::RetriesRemovedRows.is_on() {
+            return Some(Hold::Removed);
+        }
+
+        // A row that was written after the letter may have expired if the letter is at least as old as a row
+        // gets. The lifetime may have been changed meanwhile, so both count. The two times may come from
+        // different nodes.
+        let since = Timestamp(stored.time.0.saturating_sub(SKEW_MS));
+        let age_ms = now.time.0.abs_diff(since.0);
+        let mut lifetimes_ms = [stored.lifetime_ms, now.lifetime_ms].into_iter().flatten();
+        lifetimes_ms.any(|lifetime_ms| age_ms >= lifetime_ms).then_some(Hold::Expired)
     }
 }
 
 impl Hold {
-    /// The new error of a letter of this connector.
+    /// The error that a held letter gets in place of its old one. `connector` is the name for the hint.
     pub fn error(self, connector: &str) -> Error {
         let reason = match self {
             Hold::Overwritten => "its row has other values, which may be newer",
@@ -133,41 +164,53 @@ impl Hold {
             }
         };
         Error::conflict(format!("held: {reason}")).hint(format!(
-            "remove the letters that are outdated; `embergrid connector retry {connector} --force` applies the others"
+            "remove the letters that are outdated; `embergrid connector retry {connector} --force` applies \
+             the others"
         ))
     }
 }
 
-/// Whether a row has the values of a record already, as after a retry that was interrupted.
+/// Whether a row has the values of a record already, as after a retry that was interrupted. The letter then
+/// needs no write.
 pub fn holds(map: &MapView, op: &RecordOp, row: &Record) -> bool {
     if let RecordOp::Update(patch) = op {
-        return read(map, &patch.values, row)
-            .is_some_and(|(new, old)| changed(new, old).all(|at| !patch.assigns(new.schema(), at)));
+        let Some((new, old)) = read_both(map, &patch.values, row) else { return false };
+        return changed(new, old).all(|column| !patch.assigns(new.schema(), column));
     }
+
     let Some(values) = op.row() else { return false };
-    let Some((new, old)) = read(map, values, row) else { return **values == *row.value() };
-    let is_label = |at| map.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(at));
-    changed(new, old).all(|at| new.is_null(at) && is_label(at))
+    // A plain map has no schema, so its values are compared as bytes.
+    let Some((new, old)) = read_both(map, values, row) else { return **values == *row.value() };
+
+    // The row may have got labels since, which the record leaves null.
+    let is_label = |column| map.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(column));
+    changed(new, old).all(|column| new.is_null(column) && is_label(column))
 }
 
-/// Whether an update only fills nulls, or is the first write after the row's creation. Then no later update
-/// has set its columns.
+/// Whether an update can overwrite no value that a later update has set. That is so if the row is an event
+/// that was never written again after its creation, or if the update only fills nulls.
 fn undoes_nothing(map: &MapView, patch: &Patch, row: &Record) -> bool {
-    read(map, &patch.values, row).is_some_and(|(new, old)| {
-        let created = map.rolling.as_ref().and_then(|plan| old.i64(plan.created));
-        created == Some(row.row_version().0.cast_signed())
-            || changed(new, old).all(|at| old.is_null(at) || !patch.assigns(new.schema(), at))
-    })
+    let Some((new, old)) = read_both(map, &patch.values, row) else { return false };
+
+    // An event stores the version of its first write.
+    let created = map.rolling.as_ref().and_then(|plan| old.i64(plan.created));
+    if created == Some(row.row_version().0.cast_signed()) {
+        return true;
+    }
+    changed(new, old).all(|column| old.is_null(column) || !patch.assigns(new.schema(), column))
 }
 
-fn read<'a>(map: &'a MapView, new: &'a [u8], old: &'a Record) -> Option<(RowRef<'a>, RowRef<'a>)> {
+/// Reads the packed values of a record and the stored row by the map's schema, if it has one that reads both.
+fn read_both<'a>(map: &'a MapView, new: &'a [u8], old: &'a Record) -> Option<(RowRef<'a>, RowRef<'a>)> {
     let schema = map.map.schema()?;
-    RowRef::trusted(schema, new).ok().zip(RowRef::trusted(schema, old.value()).ok())
+    let new = RowRef::trusted(schema, new).ok()?;
+    let old = RowRef::trusted(schema, old.value()).ok()?;
+    Some((new, old))
 }
 
-/// The written columns in which two rows differ.
+/// The columns in which two rows differ, among those that a writer sets.
 fn changed(new: RowRef<'_>, old: RowRef<'_>) -> impl Iterator<Item = usize> {
-    (0..new.schema().data_columns()).filter(move |at| new.differs(&old, *at))
+    (0..new.schema().data_columns()).filter(move |column| new.differs(&old, *column))
 }
 
 #[cfg(test)]

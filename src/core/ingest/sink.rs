@@ -1,27 +1,38 @@
-//! The logic of a sink: where it resumes, when it commits, and how it treats an overrun (protocol rules 76
-//! and 77).
+//! The decisions of a sink connector: where it resumes, when it commits, and whether it may skip changes
+//! (protocol rules 76 and 77).
+//!
+//! A sink subscribes to the changes of a map, and writes them to a *target*, such as a table or a directory
+//! of files. The sink's task does that I/O, and tells a [`SinkWriter`] what has happened.
+//!
+//! The sink's position is a [`Checkpoint`]: a sequence number, and the *token* from which the subscription
+//! resumes. The target stores it atomically with the rows that it covers, so each change is written exactly
+//! once. The checkpoint is then reported to the catalog too. If a target is later found behind the catalog,
+//! it has lost data.
+//!
+//! A subscription that falls behind the retained log has an *overrun*: it misses changes, and can go on only
+//! with a *snapshot* of the present rows. So even a sink without rows stores its token regularly.
 
 use embergrid_api::resource::sink::OnOverrun;
 use embergrid_catalog::{Checkpoint, Sink, SinkStart};
 
-/// The time after which a sink without rows stores its token, in microseconds.
+/// The interval at which a sink without rows stores its token, in microseconds.
 const IDLE_US: u64 = 10_000_000;
-/// The time that a new subscription gets to deliver its backlog, before an empty queue means that there is
-/// none.
+/// The time that a new subscription gets to deliver its backlog, in microseconds. Until then, an empty queue
+/// does not mean that the sink has caught up.
 const WARM_UP_US: u64 = 1_000_000;
 
-/// The commits in the grace period of a purge: one may fail, or come before the purge has reached the
-/// subscription.
+/// The number of commits in the grace period of a purge. One is not enough: it may fail, or come before the
+/// purge has reached the subscription.
 const COMMITS_PER_GRACE: u64 = 3;
 
 /// The times at which a sink commits.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitPolicy {
-    /// It commits once the uncommitted rows have so many bytes.
+    /// The sink commits once the uncommitted rows have this many bytes.
     pub max_bytes: usize,
-    /// It commits once the first uncommitted row has waited so many microseconds.
+    /// The sink commits once the first uncommitted row has waited this many microseconds.
     pub max_age_us: u64,
-    /// Whether the target can commit a checkpoint without rows.
+    /// Whether the target can commit a checkpoint without rows. A table can, but a sink writes no empty file.
     pub commits_empty: bool,
 }
 
@@ -47,8 +58,9 @@ pub enum Commit {
     Target(Checkpoint),
     /// There are no rows, and only the catalog takes this later token for the target's last sequence number.
     Catalog(Checkpoint),
-    /// It cannot be stored before the next rows: the catalog's sequence number is one that the target has
-    /// lost.
+    /// There are no rows, and the position cannot be stored until there are. The target has lost the
+    /// catalog's sequence number, so a later token for that number would describe a checkpoint that does not
+    /// exist.
     Postponed,
 }
 
@@ -57,7 +69,7 @@ pub enum Commit {
 pub struct Committed {
     /// The number of rows that it covered.
     pub rows: u64,
-    /// The checkpoint to report to the catalog; none if nothing has changed.
+    /// The checkpoint to report to the catalog; `None` if nothing has changed.
     pub report: Option<Checkpoint>,
 }
 
@@ -66,35 +78,45 @@ pub struct Committed {
 struct Uncommitted {
     rows: u64,
     bytes: usize,
+    /// The time at which the first of them was read; `None` if there is nothing to commit.
     since_us: Option<u64>,
 }
 
-/// The state of one attempt to run a sink, from the checkpoint that it has read after fencing.
+/// The state of one attempt to run a sink. It begins after the task has *fenced* the target against earlier
+/// tasks, and has read its checkpoint. All times are in microseconds of the monotonic clock.
 #[derive(Debug)]
 pub struct SinkWriter {
     policy: CommitPolicy,
     on_overrun: OnOverrun,
-    /// Lasts until the overruns that the user has accepted are behind it.
+    /// Whether a user has accepted missed changes, by `resume --skip`. It lasts until those overruns are
+    /// behind the sink.
     may_skip: bool,
+    /// The sink's generation, which rises when a user resets it.
     generation: u32,
     /// The highest sequence number of the target and the catalog.
     sequence: u64,
+    /// The checkpoint that the target has.
     stored: Option<Checkpoint>,
-    /// The token that it began with; none for the first snapshot.
+    /// The token that this attempt began with; `None` for the first snapshot.
     start: Option<String>,
-    /// The token of the last report, unless the next checkpoint must be reported in any case.
+    /// The token that was last reported to the catalog; `None` if the next checkpoint must be reported in any
+    /// case.
     reported: Option<String>,
+    /// Whether any partition is in the middle of a snapshot.
     has_snapshots: bool,
     uncommitted: Uncommitted,
     started_us: u64,
+    /// The time at which the token is stored if no rows come.
     idle_due_us: u64,
     /// The time of the last commit, or of the start.
     committed_us: u64,
-    /// The grace period of a purge, while one is pending.
+    /// The grace period of a purge, while one is waiting to be enforced.
     purge_grace_us: Option<u64>,
     /// The last time at which no change was waiting to be read.
     drained_us: Option<u64>,
+    /// Whether that was so at the last read.
     is_drained: bool,
+    /// See [`SinkWriter::behind_since_us`].
     behind_since_us: Option<u64>,
 }
 
@@ -113,19 +135,33 @@ impl SinkWriter {
         if stored.as_ref().is_some_and(|stored| stored.generation > sink.generation) {
             return Err(ResumeError::Stale);
         }
+
+        // A checkpoint from before the last reset is no place to resume from.
         let is_current = |checkpoint: &&Checkpoint| checkpoint.generation == sink.generation;
         let reported = sink.checkpoint.as_ref().filter(is_current);
+
+        // A checkpoint is reported only after the target has committed it, so the catalog cannot be ahead
+        // unless the target has lost data.
         let in_target = sequence(stored.as_ref());
         if sequence(reported) > in_target && !sink.may_skip {
             return Err(ResumeError::Lost { stored: in_target, reported: sequence(reported) });
         }
-        // Of two with one sequence number this takes the catalog's, whose token is the same or later.
-        let latest = stored.iter().filter(is_current).chain(reported).max_by_key(|one| one.sequence);
+
+        // Of two checkpoints with the same sequence number, `max_by_key` takes the last. That is the
+        // catalog's, whose token is the same or later.
+        let latest =
+            stored.iter().filter(is_current).chain(reported).max_by_key(|checkpoint| checkpoint.sequence);
         let start = match (latest, &sink.start) {
             (Some(latest), _) => Some(latest.token.clone()),
             (None, SinkStart::After(token)) => Some(token.clone()),
             (None, SinkStart::Snapshot | SinkStart::Latest) => None,
         };
+
+        // Only a report clears `may_skip` in the catalog. So after a skip, the first checkpoint is reported
+        // even if its token is unchanged.
+        let reported_token =
+            if sink.may_skip { None } else { reported.map(|checkpoint| checkpoint.token.clone()) };
+
         Ok(SinkWriter {
             policy,
             on_overrun: sink.spec.on_overrun,
@@ -134,7 +170,7 @@ impl SinkWriter {
             sequence: in_target.max(sequence(sink.checkpoint.as_ref())),
             stored,
             start,
-            reported: reported.filter(|_| !sink.may_skip).map(|reported| reported.token.clone()),
+            reported: reported_token,
             has_snapshots: false,
             uncommitted: Uncommitted::default(),
             started_us: now_us,
@@ -147,7 +183,7 @@ impl SinkWriter {
         })
     }
 
-    /// The token to subscribe with; none if it begins with a snapshot of all partitions.
+    /// The token to subscribe with; `None` if the sink begins with a snapshot of all partitions.
     pub fn start(&self) -> Option<&str> {
         self.start.as_deref()
     }
@@ -167,17 +203,19 @@ impl SinkWriter {
         self.has_snapshots = false;
     }
 
-    /// Whether it may go on with a snapshot after it has missed changes.
+    /// Whether the sink may go on with a snapshot after it has missed changes. Otherwise it must fail.
     pub fn tolerates_overrun(&self) -> bool {
         self.on_overrun == OnOverrun::Snapshot || self.may_skip
     }
 
-    /// Notes a read from the subscription. `is_drained` says that no further change was waiting.
+    /// Notes a read from the subscription, for the measurement of the sink's lag. `is_drained` says that no
+    /// further change was waiting.
     pub fn read(&mut self, has_rows: bool, is_drained: bool, now_us: u64) {
         self.is_drained = is_drained && now_us >= self.started_us + WARM_UP_US;
         if self.is_drained {
             self.drained_us = Some(now_us);
         }
+
         if has_rows {
             self.behind_since_us.get_or_insert(now_us);
         } else if self.is_drained && self.uncommitted.rows == 0 {
@@ -185,9 +223,10 @@ impl SinkWriter {
         }
     }
 
-    /// Notes that the target has taken items that were read at `read_us`: so many rows, and any bounds of
-    /// snapshots.
+    /// Notes that the target has taken items that were read at `read_us`: this many rows, and any items that
+    /// begin or end a snapshot.
     pub fn written(&mut self, rows: u64, bytes: usize, read_us: u64) {
+        // Items without rows call for a commit only if the target can make one without rows.
         if rows > 0 || self.policy.commits_empty {
             self.uncommitted.rows += rows;
             self.uncommitted.bytes += bytes;
@@ -195,32 +234,37 @@ impl SinkWriter {
         }
     }
 
-    /// Notes the grace period of a pending purge, if there is one. The checkpoint must pass the purge by its
-    /// end (rule 96).
+    /// Notes the grace period of a *purge* that has begun, if there is one. At its end the older log is
+    /// deleted, so the checkpoint must have passed the purge by then (protocol rule 96).
     pub fn follow_purge(&mut self, grace_us: Option<u64>) {
         self.purge_grace_us = grace_us;
     }
 
-    /// The time of the next commit.
+    /// The time at which the next commit is due.
     pub fn commit_due_us(&self) -> u64 {
         let due_us = match self.uncommitted.since_us {
             None => self.idle_due_us,
             Some(since_us) if self.uncommitted.bytes >= self.policy.max_bytes => since_us,
             Some(since_us) => since_us.saturating_add(self.policy.max_age_us),
         };
-        self.purge_grace_us
-            .map_or(due_us, |grace_us| due_us.min(self.committed_us + grace_us / COMMITS_PER_GRACE))
+
+        match self.purge_grace_us {
+            Some(grace_us) => due_us.min(self.committed_us + grace_us / COMMITS_PER_GRACE),
+            None => due_us,
+        }
     }
 
-    /// Begins a commit, with the token that covers exactly the items written.
+    /// Begins a commit, with the token that covers exactly the items written. Returns where to store it.
     pub fn begin_commit(&mut self, token: String, now_us: u64) -> Commit {
-        // Changes may arrive unseen while the target does not answer.
+        // Changes may arrive unseen while the target does not answer, so the sink counts as behind until the
+        // commit ends.
         self.behind_since_us.get_or_insert(now_us);
-        let checkpoint = |sequence| Checkpoint { generation: self.generation, sequence, token };
+
+        let generation = self.generation;
         if self.uncommitted.rows > 0 || self.policy.commits_empty {
-            Commit::Target(checkpoint(self.sequence + 1))
+            Commit::Target(Checkpoint { generation, sequence: self.sequence + 1, token })
         } else if self.sequence == sequence(self.stored.as_ref()) {
-            Commit::Catalog(checkpoint(self.sequence))
+            Commit::Catalog(Checkpoint { generation, sequence: self.sequence, token })
         } else {
             Commit::Postponed
         }
@@ -231,29 +275,46 @@ impl SinkWriter {
         let rows = std::mem::take(&mut self.uncommitted).rows;
         self.idle_due_us = now_us + IDLE_US;
         self.committed_us = now_us;
-        self.behind_since_us = self.drained_us.or(self.behind_since_us).filter(|_| !self.is_drained);
-        self.may_skip &= now_us < self.started_us + IDLE_US || self.has_snapshots;
+
+        // All that was read is committed now. Any changes that still wait have come after the last time that
+        // none did.
+        if self.is_drained {
+            self.behind_since_us = None;
+        } else if self.drained_us.is_some() {
+            self.behind_since_us = self.drained_us;
+        }
+
+        // A skip covers the overruns at the start of this attempt, and not later ones. It ends once the
+        // partitions have had time to report theirs, and the resulting snapshots are complete.
+        if now_us >= self.started_us + IDLE_US && !self.has_snapshots {
+            self.may_skip = false;
+        }
+
         let checkpoint = match commit {
             Commit::Target(checkpoint) => {
                 self.sequence = checkpoint.sequence;
-                Some(self.stored.insert(checkpoint).clone())
+                self.stored = Some(checkpoint.clone());
+                checkpoint
             }
-            Commit::Catalog(checkpoint) => Some(checkpoint),
-            Commit::Postponed => None,
+            Commit::Catalog(checkpoint) => checkpoint,
+            Commit::Postponed => return Committed { rows, report: None },
         };
-        let report = checkpoint.filter(|one| rows > 0 || self.reported.as_ref() != Some(&one.token));
-        if let Some(report) = &report {
-            self.reported = Some(report.token.clone());
+
+        // An idle sink whose token has not moved has nothing to report.
+        if rows == 0 && self.reported.as_ref() == Some(&checkpoint.token) {
+            return Committed { rows, report: None };
         }
-        Committed { rows, report }
+        self.reported = Some(checkpoint.token.clone());
+        Committed { rows, report: Some(checkpoint) }
     }
 
-    /// The time since which changes may have been waiting for their commit; none if the sink has caught up.
+    /// The time since which changes may have been waiting for their commit; `None` if the sink has caught up.
     pub fn behind_since_us(&self) -> Option<u64> {
         self.behind_since_us
     }
 }
 
+/// The sequence number of a checkpoint, or 0 without one.
 fn sequence(checkpoint: Option<&Checkpoint>) -> u64 {
     checkpoint.map_or(0, |checkpoint| checkpoint.sequence)
 }
@@ -316,6 +377,7 @@ mod tests {
         let mut writer = SinkWriter::resume(&sink, Some(at(1, 3, "old")), FILES, 0, 0).unwrap();
         assert_eq!(writer.start(), Some("a"));
         assert_eq!(commit(&mut writer, "b", 0), None, "a report would end the skip while file 5 is missing");
+
         writer.written(1, 10, 0);
         assert_eq!(commit(&mut writer, "c", 50), Some(at(1, 6, "c")));
     }
@@ -326,10 +388,12 @@ mod tests {
         assert_eq!(commit(&mut writer, "a", 0), Some(at(1, 1, "a")));
         assert_eq!(writer.commit_due_us(), IDLE_US);
         assert_eq!(commit(&mut writer, "a", 5), None, "nothing has changed");
+
         writer.written(1, 60, 10);
         assert_eq!(writer.commit_due_us(), 60);
         writer.written(1, 60, 20);
         assert_eq!(writer.commit_due_us(), 10);
+
         assert_eq!(commit(&mut writer, "b", 20), Some(at(1, 3, "b")));
     }
 
@@ -339,8 +403,10 @@ mod tests {
         writer.written(1, 1, 0);
         writer.follow_purge(Some(30));
         assert_eq!(writer.commit_due_us(), 10);
+
         commit(&mut writer, "a", 10);
         assert_eq!(writer.commit_due_us(), 20, "an idle sink stores its token too");
+
         writer.follow_purge(None);
         assert_eq!(writer.commit_due_us(), 10 + IDLE_US);
     }
@@ -359,6 +425,7 @@ mod tests {
         writer.snapshot_begun();
         commit(&mut writer, "a", IDLE_US);
         assert!(writer.tolerates_overrun());
+
         writer.snapshots_ended();
         commit(&mut writer, "b", IDLE_US);
         assert!(!writer.tolerates_overrun());

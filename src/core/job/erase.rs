@@ -1,6 +1,18 @@
-//! The stages of an erasure (protocol rule 95). A value flows from its row through the outbox into window
-//! states, and from there into other rows. The stages follow it, so nothing refills a place that they have
-//! cleared.
+//! The stages of an erasure: the job that removes the data of some entities, such as a person's card, from a
+//! map (protocol rule 95).
+//!
+//! A value does not stay in its row. The row's event carries it through the *outbox*, the queue of events for
+//! other partitions, into *window states*, the summaries from which rolling features are read. A feature such
+//! as `last` then copies it into the rows of other entities. The stages follow the value downstream, so
+//! nothing refills a place that they have cleared:
+//!
+//! 1. [`rows`] removes the entities' rows, and waits until their events have left the outbox.
+//! 2. [`windows`] drops their window states, and erases their values in all others.
+//! 3. [`copies`] clears the copies in other rows.
+//! 4. [`purge`] waits until every node has deleted its older logs and snapshots.
+//!
+//! Each stage ends in all partitions before the next begins. The [`Eraser`] recognizes the entities' rows and
+//! values.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -15,23 +27,30 @@ use crate::{
     store::Record,
 };
 
-/// The delays between two questions about a purge, each of which goes to all nodes.
+/// The delays between two polls for the end of a purge. They are long, because each poll asks all nodes.
 const PURGE_POLL: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 
 /// Removes the rows of the entities, and waits until their events have left the outbox.
 pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     let eraser = begin(target).await?;
     let mut part = JobPart::new(target.partition);
+
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
-        let is_erased = target.map.is_erased(&eraser, &row)?;
-        *(if is_erased { &mut part.tally.done } else { &mut part.tally.passed }) += 1;
-        Ok(is_erased.then_some((row.size(), Key::from_packed(row.key())?)))
+        if !target.map.is_erased(&eraser, &row)? {
+            part.tally.passed += 1;
+            return Ok(None);
+        }
+        part.tally.done += 1;
+        Ok(Some((row.size(), Key::from_packed(row.key())?)))
     };
     while let Some(keys) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
     }
-    latest_rows(target, &eraser).await?;
+    remove_latest_rows(target, &eraser).await?;
+
+    // An event that was delivered after the next stage would bring its values back into a window state. Only
+    // a map with sections, the windows of other entities, sends events through the outbox.
     let has_outbox = target.map.plans().any(|(id, _)| id != id.owner());
     if has_outbox && !Mutant::ErasesBeforeDelivery.is_on() {
         let upto = target.barrier(Barrier::Committed).await?;
@@ -41,15 +60,17 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// Removes the latest rows of the entities (protocol rule 101). The rows of their events may have expired
-/// before.
-async fn latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
+/// Removes the entities from the map's *latest map*, which holds the newest event of each entity (protocol
+/// rule 101). That takes a scan of its own, because the rows of those events may have expired already.
+async fn remove_latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
     let Some(plan) = &target.map.latest else { return Ok(()) };
+
     let mut rows = target.records(plan.map)?.into_iter();
     let select = |row: Record, _: &StepBudget| {
-        let entity = LatestPlan::entity_of(&Key::from_packed(row.key())?);
-        let erased = entity.filter(|entity| eraser.owns_window_state(target.map.map.id, entity.payload()));
-        Ok(erased.map(|entity| (row.size(), entity)))
+        let key = Key::from_packed(row.key())?;
+        let Some(entity) = LatestPlan::entity_of(&key) else { return Ok(None) };
+        let is_erased = eraser.owns_window_state(target.map.map.id, entity.payload());
+        Ok(is_erased.then_some((row.size(), entity)))
     };
     while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
         target.submit(JobWork::Erase(eraser.clone(), EraseStep::LatestRows(entities))).await?;
@@ -57,33 +78,42 @@ async fn latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
     Ok(())
 }
 
-/// A delivered event stays in the outbox for a moment, where a snapshot would find it.
+/// Fails with a transient error while the outbox still has an event up to this version. A delivered event
+/// stays there for a moment, and a snapshot that was taken then would keep its values.
 fn check_trimmed(target: &Target<'_>, upto: RowVersion) -> Result<()> {
-    // This pass can never read again once its tenure has ended.
-    let events =
-        target.records(target.map.map.id.outbox()).map_err(|error| Error::conflict(error.message))?;
-    match events.iter().any(|event| event.row_version() <= upto) {
-        true => Err(Error::unavailable("delivered events are still in the outbox")),
-        false => Ok(()),
+    // A failed read must not be retried: once this replica has lost the role of primary, the target can never
+    // read again. A `conflict` makes the pass start over instead.
+    let outbox = target.map.map.id.outbox();
+    let events = target.records(outbox).map_err(|error| Error::conflict(error.message))?;
+
+    if events.iter().any(|event| event.row_version() <= upto) {
+        return Err(Error::unavailable("delivered events are still in the outbox"));
     }
+    Ok(())
 }
 
 /// Drops the window states of the entities, and erases their values in all others.
 pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
     let eraser = begin(target).await?;
     let mut part = JobPart::new(target.partition);
+
+    // A write announces its event to the window state's partition before it commits. If it then failed, the
+    // announced event would show its values to other rows until it times out.
     target.submit(JobWork::Erase(eraser.clone(), EraseStep::PendingEvents)).await?;
-    for (id, plan) in Vec::from_iter(target.map.plans()) {
+
+    let plans: Vec<_> = target.map.plans().collect();
+    for (id, plan) in plans {
         let mut states = target.records(id.window_states())?.into_iter();
         let select = |state: Record, _: &StepBudget| {
             let key = Key::from_packed(state.key())?;
             let is_affected = eraser.owns_window_state(id, key.payload())
                 || eraser.tags_in(&plan.layout, WindowState(state.value())).is_some();
-            // Every state counts towards a batch, because each is copied.
+            // A state that is not affected counts towards the batch too, because checking it has copied it.
             Ok(Some((state.size(), is_affected.then_some(key))))
         };
+
         while let Some(batch) = next_batch(&mut states, target.pass.batch_rows, &select).await? {
-            let keys = Vec::from_iter(batch.into_iter().flatten());
+            let keys: Vec<_> = batch.into_iter().flatten().collect();
             if !keys.is_empty() {
                 part.tally.done += keys.len() as u64;
                 target.submit(JobWork::Erase(eraser.clone(), EraseStep::WindowStates(id, keys))).await?;
@@ -93,17 +123,22 @@ pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// Clears the copies of erased values, and counts the rows that the entities have written since the first
-/// stage.
+/// Clears the copies of erased values in all rows. It also counts, for the report, the rows that the entities
+/// have written since the first stage. Those rows stay.
 pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     let eraser = begin(target).await?;
     let mut part = JobPart::new(target.partition);
+
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
-        part.tally.later += u64::from(target.map.is_erased(&eraser, &row)?);
-        let erased = target.map.without_copies(&eraser, &row)?;
-        part.tally.passed += u64::from(erased.is_none());
-        Ok(erased.map(|after| (row.size(), Amendment::new(&row, after))))
+        if target.map.is_erased(&eraser, &row)? {
+            part.tally.later += 1;
+        }
+        let Some(cleared) = target.map.without_copies(&eraser, &row)? else {
+            part.tally.passed += 1;
+            return Ok(None);
+        };
+        Ok(Some((row.size(), Amendment::new(&row, cleared))))
     };
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
         part.tally.done += batch.len() as u64;
@@ -112,42 +147,54 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// The amendment that clears a row's copies of erased values.
+/// The kind of amendment that clears a row's copies of erased values. If the row has changed since the job
+/// read it, the primary clears the copies in the latest version instead.
 #[derive(Debug)]
 struct Copies(Arc<Eraser>);
 
 impl Rebase for Copies {
     fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
-        Some(Amendment::new(latest, map.without_copies(&self.0, latest).ok()??))
+        let Ok(Some(cleared)) = map.without_copies(&self.0, latest) else { return None };
+        Some(Amendment::new(latest, cleared))
     }
 
+    /// An erasure goes on even while a node is at its memory limit.
     fn needs_memory(&self) -> bool {
         false
     }
 }
 
-/// Waits for the purge that the last stage has begun (protocol rule 96).
+/// Waits until every node has finished the purge, which the catalog began when the previous stage ended
+/// (protocol rule 96).
 pub(super) async fn purge(pass: &Pass, partitions: &[PartitionId]) -> Result<()> {
     let purge = erasure(pass)?.purge;
     let mut backoff = PURGE_POLL;
     while !pass.retry(|| pass.host.has_purged(purge)).await? {
         pass.host.sleep(&mut backoff).await?;
     }
-    partitions.iter().for_each(|partition| pass.host.report(JobPart::new(*partition)));
+
+    for partition in partitions {
+        pass.host.report(JobPart::new(*partition));
+    }
     Ok(())
 }
 
-/// Begins a stage after the writes in flight, which may have read what the previous stage has erased.
+/// Begins a stage, and returns the eraser for the job's entities.
 async fn begin(target: &Target<'_>) -> Result<Arc<Eraser>> {
     await_writes(target).await?;
-    Eraser::compile(target.map.map.shape(), &erasure(target.pass)?.subjects).map(Arc::new)
+
+    let eraser = Eraser::compile(target.map.map.shape(), &erasure(target.pass)?.subjects)?;
+    Ok(Arc::new(eraser))
 }
 
+/// Waits until the writes in flight have ended. One of them may have read a value before the previous stage
+/// erased it, and would otherwise store it behind this stage's scan.
 async fn await_writes(target: &Target<'_>) -> Result<()> {
-    let mark = target.barrier(Barrier::Committed).await?;
-    target
-        .barrier(Barrier::Finished(if Mutant::ErasesBeforeWrites.is_on() { Mark::default() } else { mark }))
-        .await?;
+    let mut mark = target.barrier(Barrier::Committed).await?;
+    if Mutant::ErasesBeforeWrites.is_on() {
+        mark = Mark::default();
+    }
+    target.barrier(Barrier::Finished(mark)).await?;
     Ok(())
 }
 

@@ -1,4 +1,7 @@
 //! The interface between jobs and the node that runs them.
+//!
+//! The stages of jobs do no I/O and read no clock. They ask a [`Host`] for all of that, so the same code runs
+//! on a real node and in the simulator.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -13,57 +16,74 @@ use crate::{
     store::{Reader, Record},
 };
 
-/// A result that a host gives later.
+/// The boxed future that the asynchronous methods of a [`Host`] return.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
-/// The effects of a job. Each call is one attempt: the pass retries it.
+/// The effects that a job can have. Each call is one attempt: the job retries it after a transient error.
 pub trait Host: Send + Sync {
-    /// The monotonic clock and cluster time.
+    /// Reads the monotonic clock and cluster time.
     fn now(&self) -> Now;
+
     /// Waits for the next delay of a backoff.
     fn sleep(&self, backoff: &mut Backoff) -> Pending<'_, ()>;
-    /// The reader of a partition that this node leads.
+
+    /// Returns the reader of a partition whose primary is on this node.
     fn reader(&self, partition: PartitionId) -> Result<Reader>;
-    /// Hands work to such a partition at once, before the result is polled.
+
+    /// Hands work to a partition whose primary is on this node. The work is sent at once, before the result
+    /// is polled. `map` is the map's definition as the job knows it.
     fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply>;
-    /// Waits for a barrier of a partition, at whichever node leads it.
+
+    /// Asks the primary of a partition, on whichever node, for a barrier: it answers when the barrier's
+    /// condition holds and all earlier entries are committed.
     fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply>;
 
-    /// One page of a partition's events, from whichever node leads it.
+    /// Fetches one page of the events of a partition's rows from its primary, on whichever node.
     fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
-    /// The first of these rows, in their order, from whichever nodes have them. It returns as many as fit
-    /// into a bounded amount of memory, and at least one.
+
+    /// Reads a prefix of the `wanted` rows, in their order, from whichever nodes have them. It returns as
+    /// many as fit into a bounded amount of memory, and at least one. A row that does not exist is `None`.
     fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>>;
+
     /// The number of rows that the model of a binding can score without occupying a thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
-    /// Runs the model of a binding on rows of its map. The results may have another order.
+
+    /// Runs the model of a binding on rows of its map. Returns each row with its scores or its error,
+    /// possibly in another order.
     fn score(
         &self,
         map: &MapView,
         binding: &Arc<Compiled>,
         rows: &[Record],
     ) -> Result<Vec<(Record, Result<Scores>)>>;
-    /// Runs the stage of a backtest for its home partition. It measures the CPU time of real models, so only
-    /// a node can.
+
+    /// Runs the stage of a backtest, and returns the report for its home partition. A backtest measures the
+    /// CPU time of real models, so only a node implements this.
     fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> Pending<'a, JobPart> {
         Box::pin(async { Err(Error::internal("this host runs no backtests")) })
     }
-    /// Whether every node has finished a purge. The error, which is transient, names those that need an
-    /// operator.
+
+    /// Whether every node has finished a purge: has deleted what it had logged before this catalog version.
+    /// The error is transient, and names the nodes that need an operator.
     fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool>;
+
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
+
     /// Reports to the catalog why the job makes no progress.
     fn report_stall(&self, _error: &Error) -> Pending<'_, ()> {
         Box::pin(async { Ok(()) })
     }
+
     /// Logs a warning about the job.
     fn warn(&self, _message: &str) {}
-    /// Counts rows on which the `where` of a feature has failed.
+
+    /// Counts rows on which the `where` condition of a feature has failed.
     fn count_window_errors(&self, _feature: &str, _rows: u64) {}
 }
 
-/// A row that a static lookup reads.
+/// A row of another map that a backfill needs for a *static lookup*: one whose values old rows may copy as
+/// they are now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WantedRow {
     /// The map that is looked up.

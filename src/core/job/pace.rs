@@ -1,16 +1,20 @@
-//! Cooperative scheduling: the pool cannot preempt a job, so it cuts its work into time slices.
+//! Cooperative scheduling for jobs.
+//!
+//! A job shares its threads with client requests, and the pool cannot preempt it. So it cuts its work into
+//! time slices, and yields between them. A job reads no clock for this. It counts *steps*, the unit in which
+//! a [`StepBudget`] measures the evaluation of expressions: [`TURN_STEPS`] of them take about a millisecond.
 
 use std::{future::poll_fn, mem, task::Poll};
 
 use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
 use embergrid_types::Result;
 
-/// The work of one row or event beside its expressions, in the unit of a [`StepBudget`].
+/// The steps that are charged for each row or event, in addition to those of its expressions.
 const ITEM_STEPS: u64 = 1_000;
 /// The bytes at which a batch is full.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
 
-/// Gives the thread to other tasks.
+/// Gives the thread to other tasks: returns `Poll::Pending` once, and asks to be polled again.
 pub(super) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -23,7 +27,7 @@ pub(super) async fn yield_now() {
     .await
 }
 
-/// The work since the last yield.
+/// The steps that a loop has spent since it last yielded.
 #[derive(Debug, Default)]
 pub(super) struct TimeSlice(u64);
 
@@ -38,29 +42,40 @@ impl TimeSlice {
     }
 }
 
-/// Takes rows until `select` has filled a batch with items, each given with its bytes. None if no item is
-/// left.
+/// Takes rows from `rows` until it has a full batch for the primary. Returns `None` if no row yields an item
+/// any more.
+///
+/// `select` gets each row with a budget for its expressions. It returns `None` to skip the row, or else a
+/// size in bytes and the item for the batch. The batch is full at `max_items`, at [`BATCH_BYTES`], or when
+/// its items have taken [`TURN_STEPS`].
+///
+/// # Errors
+/// The first error of `select`. The items that were collected by then are dropped.
 pub(super) async fn next_batch<R, T>(
     rows: &mut impl Iterator<Item = R>,
     max_items: usize,
     mut select: impl FnMut(R, &StepBudget) -> Result<Option<(usize, T)>>,
 ) -> Result<Option<Vec<T>>> {
     yield_now().await;
+
     let mut batch = Vec::new();
-    let mut bytes = 0;
-    let mut spent = 0;
+    let mut batch_bytes = 0;
+    let mut batch_steps = 0;
     let mut slice = TimeSlice::default();
     for row in rows {
         let steps = StepBudget::for_row();
-        if let Some((size, item)) = select(row, &steps)? {
+        if let Some((bytes, item)) = select(row, &steps)? {
             batch.push(item);
-            // The primary may evaluate the expressions again, without a pause.
-            (bytes, spent) = (bytes + size, spent + steps.spent());
-            if batch.len() >= max_items || bytes >= BATCH_BYTES || spent >= TURN_STEPS {
+            batch_bytes += bytes;
+            // The steps are limited too, because the primary may evaluate the expressions of the whole batch
+            // again, without a pause.
+            batch_steps += steps.spent();
+            if batch.len() >= max_items || batch_bytes >= BATCH_BYTES || batch_steps >= TURN_STEPS {
                 break;
             }
         }
         slice.spend(steps.spent()).await;
     }
-    Ok((!batch.is_empty()).then_some(batch))
+
+    if batch.is_empty() { Ok(None) } else { Ok(Some(batch)) }
 }

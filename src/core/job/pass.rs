@@ -1,4 +1,15 @@
-//! The runner: one attempt at a stage of a job, with the retries that all stages share.
+//! The job runner: one attempt at a stage of a job, and the helpers that all stages share (protocol rule 90).
+//!
+//! A node makes a [`Pass`] for the job's current stage, and runs it on partitions that it is the primary of.
+//! The stage accesses each of them through a [`Target`]. It reads the rows directly from the store, and
+//! submits its changes to the primary in batches. To order itself with concurrent writes it uses *barriers*:
+//! the primary answers one when a condition holds and all earlier log entries are committed.
+//!
+//! Errors are handled at three levels:
+//! - After a transient error, such as a full node, [`Pass::retry`] repeats the one step.
+//! - A `conflict` means that what the pass has read is outdated, for example because the primary has moved or
+//!   the map has changed. The node drops the pass and starts another.
+//! - Any other error pauses the job.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -16,29 +27,33 @@ use crate::{
 
 /// The delays between the attempts of one step.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
-/// A pass is stalled when the same transient error has stopped it for so many seconds.
+/// A pass is stalled when the same transient error has stopped it for this many seconds.
 const STALL_SECONDS: u64 = 60;
 
 /// One attempt at the current stage of a job, under one version of the catalog.
 pub struct Pass {
-    /// The node.
+    /// The node on which the pass runs.
     pub host: Arc<dyn Host>,
     /// The job.
     pub job: Arc<Job>,
-    /// The catalog that the node's partitions have cut over to, not older than the job's stage.
+    /// The compiled catalog that the node's partitions use. It is not older than the job's stage.
     pub view: Arc<View>,
     /// The number of partitions in the cluster.
     pub partition_count: u16,
-    /// The most rows of one log entry.
+    /// The most rows in one batch, and so in one log entry.
     pub batch_rows: usize,
-    /// The memory for the events of a replay, and again for the values of its rows, in bytes.
+    /// The memory, in bytes, that a replay may use for events. It may use as much again for the values of its
+    /// rows.
     pub budget: usize,
 }
 
 impl Pass {
-    /// Runs the stage in partitions that this node leads: one, unless the stage
-    /// [spans the node](JobStage::spans_node). Reports those that it finishes.
+    /// Runs the stage in partitions whose primary is on this node, and reports those that it finishes.
+    ///
+    /// `partitions` has exactly one, unless the stage [spans the node](JobStage::spans_node).
     pub async fn run(self, partitions: Vec<PartitionId>) -> Result<()> {
+        // Some stages return the report for their one partition. The others report their partitions
+        // themselves.
         let target = || self.target(partitions[0]);
         let part = match self.job.stage {
             JobStage::Score => score(&target()?).await?,
@@ -58,37 +73,46 @@ impl Pass {
         Ok(())
     }
 
-    /// Whether the error of a pass only calls for another: it has stalled, or what it has read is outdated.
-    /// Any other pauses the job.
+    /// Whether a pass that has ended with this error is followed by another one: it has stalled, or what it
+    /// has read is outdated. Any other error pauses the job.
     pub fn starts_over(error: &Error) -> bool {
         error.is_transient() || error.class == Class::Conflict
     }
 
+    /// The job's map.
     pub(crate) fn map(&self) -> Result<&Arc<MapView>> {
         self.view.maps.get(&self.job.map).ok_or_else(|| Error::conflict("the map was dropped"))
     }
 
+    /// Opens the job's map in a partition whose primary is on this node.
     pub(crate) fn target(&self, partition: PartitionId) -> Result<Target<'_>> {
         Ok(Target { pass: self, partition, map: self.map()?, reader: self.host.reader(partition)? })
     }
 
-    /// Waits for the writes in flight, which may have been admitted under an older definition. All partitions
-    /// wait at the same time.
+    /// Waits until the writes that are in flight in the `open` partitions have ended. They may have been
+    /// admitted under an older definition of the map.
+    ///
+    /// Returns each partition with the position of a barrier behind those writes.
     pub(super) async fn await_writes(&self, open: &[PartitionId]) -> Result<Vec<(Target<'_>, Mark)>> {
+        // Take a position in every partition before waiting in any, so that the waits overlap.
         let mut targets = Vec::new();
         for partition in open {
             let target = self.target(*partition)?;
             let mark = target.barrier(Barrier::Definition).await?;
             targets.push((target, mark));
         }
+
         for (target, mark) in &mut targets {
             *mark = target.barrier(Barrier::Finished(*mark)).await?;
         }
         Ok(targets)
     }
 
-    /// The horizons of the map's windows by the rows of one partition. Ask after reading the rows: any that
-    /// are gone have raised them by then.
+    /// Fetches the *horizons* of one partition: for the map and each of its sections, the latest event time
+    /// among the rows that have expired there.
+    ///
+    /// Call it after reading the rows. The horizons then cover every row that had expired before it could be
+    /// read.
     pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
         match self.retry(|| self.host.barrier(partition, self.job.map, Barrier::Horizons)).await? {
             WorkReply::Horizons(horizons) => Ok(horizons),
@@ -96,44 +120,72 @@ impl Pass {
         }
     }
 
-    /// Cluster time, once the node knows it.
+    /// Returns cluster time, and waits if the node does not know it yet.
     pub(super) async fn time(&self) -> Result<Timestamp> {
         self.retry(|| ready(self.host.now().wall.known())).await
     }
 
-    /// Repeats a step while its error is transient. A stalled pass tells the user, and starts over: the rows
-    /// that it holds may be what keeps its node full.
+    /// Repeats a step, with backoff, while its error is transient.
+    ///
+    /// If the same error lasts for a minute, the pass reports the stall to the user and fails with a
+    /// `conflict`, so that it starts over. That frees the rows that it holds, which may be what keeps its
+    /// node full.
     pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
         let mut backoff = RETRY;
-        let mut stall = None::<(Error, u64)>;
+        let mut stall: Option<Stall> = None;
         loop {
             let error = match step().await {
                 Err(error) if error.is_transient() => error,
                 result => return result,
             };
-            // A full node needs an operator, so the job shows it at once. That would pause an update.
-            if stall.is_none()
-                && matches!(error.detail.as_deref(), Some(ErrorDetail::FullNode(_)))
-                && !self.job.is_update()
-            {
+
+            // A full node needs an operator, so the job shows that at the first failure. An update job does
+            // not, because the report of a stall would pause it.
+            let is_node_full = matches!(error.detail.as_deref(), Some(ErrorDetail::FullNode(_)));
+            if stall.is_none() && is_node_full && !self.job.is_update() {
                 self.host.report_stall(&error).await?;
             }
-            // The message about a full node has figures that change, but its detail does not.
-            stall.take_if(|(first, _)| {
-                *first != error && (error.detail.is_none() || first.detail != error.detail)
-            });
+
+            // An error with another cause restarts the clock.
             let now_us = self.host.now().mono_us;
-            if now_us - stall.get_or_insert((error.clone(), now_us)).1 > STALL_SECONDS * 1_000_000 {
+            let since_us = match &stall {
+                Some(stall) if stall.has_same_cause(&error) => stall.since_us,
+                _ => {
+                    stall = Some(Stall { error: error.clone(), since_us: now_us });
+                    now_us
+                }
+            };
+            if now_us - since_us > STALL_SECONDS * 1_000_000 {
                 let error = error.within(format_args!("no progress for {STALL_SECONDS} s"));
                 self.host.report_stall(&error).await?;
                 return Err(Error { class: Class::Conflict, ..error });
             }
+
             self.host.sleep(&mut backoff).await?;
         }
     }
 }
 
-/// The job's map in one partition, during one tenure of its primary.
+/// A run of failed attempts that all have the same cause.
+struct Stall {
+    /// The error of the first attempt.
+    error: Error,
+    /// The time of that error, on the monotonic clock.
+    since_us: u64,
+}
+
+impl Stall {
+    /// Errors with equal details count as the same: the message about a full node has figures that change,
+    /// but its detail does not.
+    fn has_same_cause(&self, error: &Error) -> bool {
+        self.error == *error || (error.detail.is_some() && self.error.detail == error.detail)
+    }
+}
+
+/// The job's map in one partition whose primary is on this node.
+///
+/// It is valid for one *tenure*, an uninterrupted period in which that replica is the primary. Afterwards its
+/// reader has no lease, and all reads and submissions fail.
 pub(crate) struct Target<'a> {
     pub(super) pass: &'a Pass,
     pub(super) partition: PartitionId,
@@ -156,29 +208,33 @@ impl Target<'_> {
         Ok(self.reader.read_table(table, TableReader::rows, || self.now_us())?)
     }
 
-    /// Submits work until the primary takes it. The first attempt is made at once, so the caller can compute
-    /// meanwhile.
+    /// Submits work to the primary, and repeats it after transient errors. The first attempt is sent before
+    /// the future is polled, so the caller can compute meanwhile.
     pub(super) fn submit(&self, work: JobWork) -> impl Future<Output = Result<WorkReply>> + Send {
-        // What was read is valid only in its tenure.
+        // The work rests on rows that were read in this tenure. Without its lease they may be outdated, so
+        // the pass must start over.
         let send = move || match self.reader.check(self.now_us()) {
             Ok(()) => self.pass.host.submit(self.partition, self.map.clone(), work.clone()),
             Err(reason) => Box::pin(ready(Err(Error::conflict(reason.to_string())))),
         };
-        let mut first = Some(send());
-        self.pass.retry(move || first.take().unwrap_or_else(&send))
+
+        let mut first_attempt = Some(send());
+        self.pass.retry(move || first_attempt.take().unwrap_or_else(&send))
     }
 
-    /// Waits for a barrier.
+    /// Waits for a barrier, and returns the position at which the primary has reached it.
     pub(super) async fn barrier(&self, barrier: Barrier) -> Result<Mark> {
         self.submit(JobWork::Barrier(barrier)).await?.into_mark()
     }
 
-    /// Submits amendments until each is stored or obsolete.
+    /// Submits *amendments*, changes to rows as the job has read them, until each is stored or obsolete. For
+    /// a row that has changed meanwhile, `kind` adapts the amendment or drops it.
     pub(super) async fn amend(&self, kind: impl Rebase + 'static, batch: Vec<Amendment>) -> Result<()> {
         self.store(JobWork::Amend(Arc::new(kind), batch.into())).await
     }
 
-    /// Submits work until no row of it is locked.
+    /// Submits work, and repeats it while the primary skips any of its rows because a write holds the lock of
+    /// the key. Otherwise the pass would leave that row out.
     pub(super) async fn store(&self, work: JobWork) -> Result<()> {
         let attempt = || async {
             match self.submit(work.clone()).await? {
@@ -192,13 +248,18 @@ impl Target<'_> {
     }
 }
 
-/// The report that ends the job, because its condition fails on a row. The error quotes the row's key, so it
-/// is the refusal, which only readers of the map see.
+/// Returns the report that fails the job, because its condition could not be evaluated on a row. A transient
+/// error is returned as it is.
+///
+/// The error quotes the row's key. So it goes into the report's `refusal`, which only users who may read the
+/// map see, and the `failure` has a general text.
 pub(super) fn condition_failed(mut part: JobPart, error: Error) -> Result<JobPart> {
     if error.is_transient() {
         return Err(error);
     }
-    let failure = "its condition fails on a row; the rows that it has changed stay so, and may be more than are counted";
+
+    let failure = "its condition fails on a row; the rows that it has changed stay so, and may be more than \
+                   are counted";
     part.tally.refused += 1;
     Ok(JobPart { failure: Some(failure.to_owned()), refusal: Some(error.to_string()), ..part })
 }

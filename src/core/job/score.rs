@@ -1,5 +1,13 @@
-//! The stage of a scoring job (protocol rule 25). A row's lineage names the job, so a pass that starts over
-//! skips it.
+//! The stage of a scoring job, which runs the model of one *binding* on the stored rows of a map (protocol
+//! rule 25).
+//!
+//! Clients keep writing while the job runs, and it must not overwrite them. So it submits its scores as
+//! *amendments*: each has the row as it was read, and as it is to be. The primary stores an amendment if the
+//! row is unchanged. If the row was written meanwhile, it carries the scores over where their inputs are the
+//! same. The job reads the remaining rows again, and sweeps over them until none is left.
+//!
+//! A row's *lineage* records where each of its scores comes from, and names the job. So a pass that starts
+//! over skips the rows that are done.
 
 use std::{future::ready, sync::Arc};
 
@@ -23,80 +31,100 @@ use crate::{
     store::{Lineage, Parts, Record},
 };
 
-/// Scores rows until either this job or a later write has scored each.
+/// Scores the matching rows of one partition, until either this job or a later write has scored each.
 pub(super) async fn score(target: &Target<'_>) -> Result<JobPart> {
     let job = &target.pass.job;
-    let binding = job.binding.and_then(|id| target.map.binding(id));
-    let binding = binding.ok_or_else(|| Error::conflict("the binding has changed"))?.clone();
+    let Some(binding) = job.binding.and_then(|id| target.map.binding(id)) else {
+        return Err(Error::conflict("the binding has changed"));
+    };
     let includes_decided = matches!(job.task, JobTask::Score { includes_decided: true, .. });
-    let scoring = Arc::new(Scoring { job: job.id, binding, includes_decided });
+    let scoring = Arc::new(Scoring { job: job.id, binding: binding.clone(), includes_decided });
     let filter = RowFilter::compile_at(&target.map.map, job.condition.as_deref(), job.started_at)?;
-    // Later writes are scored with this binding or a newer one.
+
+    // Wait until the partition has the job's binding. All later writes are scored with this binding or a
+    // newer one, so the job needs only the rows that are stored by then.
     target.barrier(Barrier::Definition).await?;
+
     let mut sweep = Sweep { target, scoring, filter, part: JobPart::new(target.partition) };
     let mut rows = target.rows()?;
     let mut backoff = RETRY;
     loop {
-        rows = sweep.run(rows).await?;
-        if rows.is_empty() {
+        let unfinished = sweep.run(rows).await?;
+        if unfinished.is_empty() {
             return Ok(sweep.part);
         }
         target.pass.host.sleep(&mut backoff).await?;
-        rows = sweep.reread(rows)?;
+        rows = sweep.reread(unfinished)?;
     }
 }
 
+/// The state of the job in one partition, across its sweeps over the rows.
 struct Sweep<'a> {
     target: &'a Target<'a>,
     scoring: Arc<Scoring>,
+    /// The job's `where` condition.
     filter: RowFilter,
+    /// The report, with the rows that are counted so far.
     part: JobPart,
 }
 
 impl Sweep<'_> {
-    /// Scores each batch while the one before it is replicated. Returns the rows of the batches that were not
-    /// stored in full.
+    /// Makes one sweep over `rows`. Returns the rows of the batches that were not stored in full.
+    ///
+    /// The batches are pipelined: each is scored while the one before it is replicated.
     async fn run(&mut self, rows: Vec<Record>) -> Result<Vec<Record>> {
         let target = self.target;
         let pass = self.target.pass;
         let mut rows = rows.into_iter();
-        let mut left = Vec::new();
+        let mut unfinished = Vec::new();
         let mut in_flight = None;
         while rows.len() > 0 || in_flight.is_some() {
-            let fitting = pass.retry(|| ready(pass.host.rows_per_batch(&self.scoring.binding))).await?;
-            let batch =
-                next_batch(&mut rows, fitting.min(pass.batch_rows), |row, steps| self.select(row, steps));
-            let next = match batch.await {
-                Ok(Some(batch)) => Some(self.score(&batch).await?),
+            // Score the next batch, and submit it without waiting for the reply.
+            let model_rows = pass.retry(|| ready(pass.host.rows_per_batch(&self.scoring.binding))).await?;
+            let max_rows = model_rows.min(pass.batch_rows);
+            let batch = next_batch(&mut rows, max_rows, |row, steps| self.select(row, steps));
+            let submitted = match batch.await {
+                Ok(Some(batch)) => {
+                    let (work, scored) = self.score(&batch).await?;
+                    Some((target.submit(work), scored))
+                }
                 Ok(None) => None,
                 Err(error) => {
                     self.part = condition_failed(self.part.clone(), error)?;
                     return Ok(Vec::new());
                 }
             };
-            let next = next.map(|(work, scored)| (target.submit(work), scored));
-            if let Some((reply, scored)) = std::mem::replace(&mut in_flight, next) {
+
+            // Wait for the previous batch. The reply counts the rows that were locked or outdated, but does
+            // not name them. So if there are any, all rows of the batch are looked at again.
+            if let Some((reply, scored)) = std::mem::replace(&mut in_flight, submitted) {
                 match reply.await? {
                     WorkReply::Amended { locked: 0, obsolete: 0 } => {
-                        self.part.tally.done += scored.len() as u64
+                        self.part.tally.done += scored.len() as u64;
                     }
-                    _ => left.extend(scored),
+                    _ => unfinished.extend(scored),
                 }
             }
         }
-        Ok(left)
+        Ok(unfinished)
     }
 
-    /// A row that needs scores, with its size. Any other is counted.
+    /// Returns a row with its size if it needs scores. Otherwise counts it in the report, and returns `None`.
     fn select(&mut self, row: Record, steps: &StepBudget) -> Result<Option<(usize, Record)>> {
         let map = self.target.map;
         let tally = &mut self.part.tally;
-        map.map.schema().map(|schema| read_scanned(schema, &row)).transpose()?;
+
+        // A row with a later schema than this pass knows gives a transient error, so the pass starts over.
+        if let Some(schema) = map.map.schema() {
+            read_scanned(schema, &row)?;
+        }
+
+        // A row with the status `pending` was loaded as history, and has no context to be scored with yet.
         if row.is_scored_by(self.scoring.job, self.scoring.binding.id) {
             tally.done += 1;
         } else if map.is_pending(&row) || !self.filter.matches(&row, steps)? {
             tally.passed += 1;
-        } else if self.scoring.keeps(map, &row) {
+        } else if self.scoring.keeps_scores(map, &row) {
             tally.kept += 1;
         } else {
             return Ok(Some((row.size(), row)));
@@ -104,19 +132,30 @@ impl Sweep<'_> {
         Ok(None)
     }
 
-    /// The scores and refusals of a batch, and the rows that have got scores.
+    /// Runs the model on a batch. Returns the work that stores its scores and refusals, and the rows that
+    /// have got scores.
     async fn score(&mut self, batch: &[Record]) -> Result<(JobWork, Vec<Record>)> {
         let Target { pass, map, .. } = self.target;
         let scoring = &self.scoring;
+
+        // A transient error is not the row's fault, and must not be stored as a refusal. The whole batch is
+        // tried again.
         let attempt = || async {
             let results = pass.host.score(map, &scoring.binding, batch)?;
-            // A transient error is not the row's fault.
-            let mut errors = results.iter().filter_map(|(_, scores)| scores.as_ref().err());
-            errors.find(|error| error.is_transient()).cloned().map_or(Ok(results), Err)
+            for (_, scores) in &results {
+                if let Err(error) = scores
+                    && error.is_transient()
+                {
+                    return Err(error.clone());
+                }
+            }
+            Ok(results)
         };
+        let results = pass.retry(attempt).await?;
+
         let mut amendments = Vec::with_capacity(batch.len());
         let mut scored = Vec::with_capacity(batch.len());
-        for (row, scores) in pass.retry(attempt).await? {
+        for (row, scores) in results {
             let amended = scores.and_then(|scores| {
                 scoring.scored(map, &row, scores.iter().map(|score| (score.column, score.value.scalar())))
             });
@@ -126,7 +165,9 @@ impl Sweep<'_> {
                     scored.push(row);
                 }
                 Err(error) => {
-                    amendments.extend(scoring.refused(map, &row, &error.message));
+                    if let Some(refusal) = scoring.refused(map, &row, &error.message) {
+                        amendments.push(refusal);
+                    }
                     self.part.count::<()>(row.key(), Err(error));
                 }
             }
@@ -134,21 +175,32 @@ impl Sweep<'_> {
         Ok((JobWork::Amend(scoring.clone(), amendments.into()), scored))
     }
 
-    /// The present state of rows, without those that were removed, or scored by a later write.
+    /// Reads rows again for the next sweep. Those that were removed, or scored by a later write, are counted
+    /// and left out.
     fn reread(&mut self, rows: Vec<Record>) -> Result<Vec<Record>> {
         let binding = &self.scoring.binding;
-        let mut again = Vec::new();
-        let is_current =
-            |from: Lineage<'_>| (from.binding, from.model_version) == (binding.id, binding.model.version);
+        let is_current = |lineage: Lineage<'_>| {
+            lineage.binding == binding.id && lineage.model_version == binding.model.version
+        };
+
+        let mut remaining = Vec::new();
         for before in rows {
-            match self.target.reader.read(binding.map, before.key(), || self.target.now_us())? {
-                None => self.part.tally.passed += 1,
-                Some(row) if row.row_version() == before.row_version() => again.push(row),
-                Some(row) if row.lineage().any(is_current) => self.part.tally.done += 1,
-                Some(row) => again.push(row),
+            let Some(row) = self.target.reader.read(binding.map, before.key(), || self.target.now_us())?
+            else {
+                self.part.tally.passed += 1;
+                continue;
+            };
+
+            // Only a write changes the version. A row that this job has scored keeps it, and the next sweep
+            // counts that row.
+            let is_rewritten = row.row_version() != before.row_version();
+            if is_rewritten && row.lineage().any(is_current) {
+                self.part.tally.done += 1;
+            } else {
+                remaining.push(row);
             }
         }
-        Ok(again)
+        Ok(remaining)
     }
 }
 
@@ -157,17 +209,21 @@ impl Sweep<'_> {
 pub(crate) struct Scoring {
     pub(crate) job: JobId,
     pub(crate) binding: Arc<Compiled>,
+    /// Whether the job also replaces the scores on which a row's decision rests.
     pub(crate) includes_decided: bool,
 }
 
 impl Scoring {
     /// Whether a row keeps its scores, because a decision rests on them.
-    fn keeps(&self, map: &MapView, row: &Record) -> bool {
+    fn keeps_scores(&self, map: &MapView, row: &Record) -> bool {
         !self.includes_decided && map.is_behind_decision(&self.binding, row)
     }
 
-    /// Adds scores to a row, given by their columns. Its version and its expiry stay, and its later scores
-    /// are owed again (rule 102).
+    /// Returns the amendment that stores scores, each given with its column, in a row. The row's version and
+    /// expiry stay.
+    ///
+    /// In a chain of models, a *later* score is one that was computed from the scores of this binding. The
+    /// row's later scores are voided, and are pending again (protocol rule 102).
     pub(crate) fn scored<'a>(
         &self,
         map: &MapView,
@@ -177,57 +233,82 @@ impl Scoring {
         let binding = &*self.binding;
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
         map.check_vectors(before, binding.score_inputs.iter().copied())?;
-        let is_replaced = |at: usize| binding.fills(at) && !Mutant::JobKeepsLaterScores.is_on();
+
+        // Void the later scores.
+        let is_replaced = |column: usize| binding.fills(column) && !Mutant::JobKeepsLaterScores.is_on();
         let base = &map.without_later_scores(before, is_replaced, self.includes_decided)?;
-        let void = void_columns(base, map, binding).filter(|void| scores.clone().all(|(at, _)| at != *void));
-        let values: SmallVec<[_; 4]> = scores.clone().chain(void.map(|at| (at, Scalar::Null))).collect();
+
+        // Write the scores, and clear the other score columns that no lineage would account for. A decision
+        // that rests on the old scores stays, but is marked as stale.
+        let nulls = void_columns(base, map, binding)
+            .filter(|void| scores.clone().all(|(column, _)| column != *void))
+            .map(|column| (column, Scalar::Null));
+        let values: SmallVec<[_; 4]> = scores.clone().chain(nulls).collect();
         let mut editor = Editor::new(schema, base.value())?;
         editor.set_all(&values)?;
         editor.mark(map.decisions_on(binding, before).map(|decider| decider.column));
         let value = editor.finish()?;
+
+        // Record where the new score comes from, and whether the row is owed reasons for it.
         let mut lineage = lineage_of_others(base, map, binding);
-        let mut from = Lineage::scored(binding.id, binding.model.version, binding.revision);
-        from.job = Some(self.job);
-        lineage.push(if before.unscored() && !is_settled(binding, before) {
-            // This score takes the place of the late one, which would have set the mark.
-            map.mark_reasons(from, before.key(), &value)
-        } else {
-            let replaced = before.lineage().find(|replaced| binding.has_had(replaced.binding));
-            Lineage { owed_reasons: replaced.and_then(|replaced| replaced.owed_reasons), ..from }
-        });
-        let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, base);
-        let unscored = base.unscored() && map.bindings.iter().any(lacks);
+        let mut own = Lineage::scored(binding.id, binding.model.version, binding.revision);
+        own.job = Some(self.job);
+        if before.unscored() && !is_settled(binding, before) {
+            // This score takes the place of a pending one, which would have decided whether reasons are owed.
+            own = map.mark_reasons(own, before.key(), &value);
+        } else if let Some(replaced) = before.lineage().find(|old| binding.has_had(old.binding)) {
+            own.owed_reasons = replaced.owed_reasons;
+        }
+        lineage.push(own);
+
+        // The row stays unscored only while it waits for the score of another binding.
+        let is_awaited = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, base);
+        let unscored = base.unscored() && map.bindings.iter().any(is_awaited);
         Ok(Amendment::new(before, Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() })))
     }
 
-    /// Adds the reason why the model cannot take a row. None if the row has scores, which it keeps, is owed
-    /// some, or has this reason already. The lineage names no job, so the row never counts as scored by it.
+    /// Returns the amendment that records, in a row's lineage, why the model cannot take the row.
+    ///
+    /// Returns `None` if the row has scores of the binding, which it keeps; if it has a pending score; or if
+    /// it has this reason already. The lineage names no job, so the row never counts as scored by this one.
     pub(crate) fn refused(&self, map: &MapView, before: &Record, reason: &str) -> Option<Amendment> {
         let binding = &*self.binding;
         let row = RowRef::trusted(map.map.schema()?, before.value()).ok()?;
-        let is_scored = before.lineage().any(|from| binding.has_had(from.binding) && !from.is_refused());
+        let is_scored = before.lineage().any(|old| binding.has_had(old.binding) && !old.is_refused());
         if is_scored || !is_blank(binding, before, row) {
             return None;
         }
-        let others = before.lineage().filter(|from| !binding.has_had(from.binding));
+
+        let others = before.lineage().filter(|old| !binding.has_had(old.binding));
         let lineage = others.chain([Lineage::refused(binding.id, reason)]).collect();
         Amendment::new(before, Record::new(&Parts { lineage, ..before.parts() })).if_effective()
     }
 }
 
-/// A row that was written meanwhile takes the scores if their inputs are the same: frequent writes must not
-/// starve the job.
+/// A row that was written while the job scored it still takes the scores, if their inputs are the same.
+/// Otherwise a row that is written all the time would keep the job from ever finishing.
 impl Rebase for Scoring {
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
         let is_scored = |row: &Record| row.is_scored_by(self.job, self.binding.id);
-        let is_open = !is_scored(latest) && !map.is_pending(latest) && !self.keeps(map, latest);
-        let is_written = latest.row_version() != stale.before.row_version();
-        let schema = map.map.schema().filter(|_| is_open && is_written && is_scored(&stale.after))?;
-        let rows = [&stale.before, &stale.after, latest].map(|row| RowRef::trusted(schema, row.value()));
-        let [Ok(read), Ok(scored), Ok(written)] = rows else { return None };
-        if self.binding.input_columns().any(|at| read.differs(&written, at)) {
+        if is_scored(latest) || map.is_pending(latest) || self.keeps_scores(map, latest) {
             return None;
         }
+
+        // Scores are carried over a write only, and a refusal has none to carry over. After any other change,
+        // the job reads the row again.
+        let is_rewritten = latest.row_version() != stale.before.row_version();
+        if !is_rewritten || !is_scored(&stale.after) {
+            return None;
+        }
+
+        let schema = map.map.schema()?;
+        let read = RowRef::trusted(schema, stale.before.value()).ok()?;
+        let scored = RowRef::trusted(schema, stale.after.value()).ok()?;
+        let written = RowRef::trusted(schema, latest.value()).ok()?;
+        if self.binding.input_columns().any(|column| read.differs(&written, column)) {
+            return None;
+        }
+
         let scores = self.binding.outputs.iter().map(|output| (output.column, scored.value(output.column)));
         self.scored(map, latest, scores).ok()
     }
@@ -237,8 +318,7 @@ impl Rebase for Scoring {
     }
 }
 
-/// The row's lineage under the map's other bindings. That of deleted ones is dropped, unless a decision rests
-/// on it.
+/// The entries of a row's lineage that stay when `binding` scores the row: those of the map's other bindings.
 fn lineage_of_others<'a>(
     record: &'a Record,
     map: &MapView,
@@ -246,21 +326,30 @@ fn lineage_of_others<'a>(
 ) -> SmallVec<[Lineage<'a>; 2]> {
     record
         .lineage()
-        .filter(|from| map.owner(from.binding).map_or(from.is_decisive, |owner| owner.id != binding.id))
+        .filter(|lineage| match map.owner(lineage.binding) {
+            Some(owner) => owner.id != binding.id,
+            // The lineage of a deleted binding is dropped, unless a decision rests on its score.
+            None => lineage.is_decisive,
+        })
         .collect()
 }
 
-/// The score columns whose values lose their lineage when a job of this binding scores the row: those of its
-/// former definitions, and those that another binding has taken over.
+/// The score columns whose values lose their lineage when a job of this binding scores the row. They are the
+/// columns of the binding and of its former definitions, and those that another binding has taken over
+/// without having scored the row.
 fn void_columns<'a>(
     record: &'a Record,
     map: &'a MapView,
     binding: &'a Compiled,
 ) -> impl Iterator<Item = usize> + 'a {
-    let columns = |from: Lineage<'_>| Some(map.owner(from.binding)?.columns_under(from.binding));
-    let kept: SmallVec<[usize; 4]> =
-        lineage_of_others(record, map, binding).into_iter().filter_map(columns).flatten().collect();
-    let replaced = record.lineage().flat_map(|from| binding.columns_under(from.binding));
+    let mut kept = SmallVec::<[usize; 4]>::new();
+    for lineage in lineage_of_others(record, map, binding) {
+        if let Some(owner) = map.owner(lineage.binding) {
+            kept.extend(owner.columns_under(lineage.binding));
+        }
+    }
+
+    let replaced = record.lineage().flat_map(|lineage| binding.columns_under(lineage.binding));
     let bound = map.bindings.iter().flat_map(|other| other.columns_under(other.id));
     replaced.chain(bound).filter(move |column| !kept.contains(column))
 }

@@ -1,5 +1,10 @@
-//! The stage of an update job: finds the keys after its position, which the primary then writes (protocol
-//! rule 83).
+//! The stage of an update job, which applies one update to every row of a map that meets a condition
+//! (protocol rule 83).
+//!
+//! An update such as `count = count + 1` must not be applied twice. So this stage changes no row itself. It
+//! only finds the matching keys, in a scan order that is the same on every replica, and hands them to the
+//! primary. The primary writes each row as it would for a client, and the same log entry stores the key as
+//! the job's *position*. A pass that starts over, here or at the next primary, continues after that position.
 
 use embergrid_catalog::JobPart;
 use embergrid_types::{Key, Result};
@@ -13,31 +18,47 @@ use crate::{
     query::ScanCursor,
 };
 
-/// The worker updates the rows of a batch without a pause, so a row counts as so many amendments.
+/// The primary updates the rows of a batch without a pause. So the batches are smaller than those of other
+/// jobs: a row counts as this many rows.
 const ROW_COST: usize = 2;
+/// For the same reason, a byte of a row counts as at least this many bytes.
 const BYTE_COST: usize = 4;
 
+/// Updates the matching rows of one partition, and returns its report.
 pub(super) async fn update(target: &Target<'_>) -> Result<JobPart> {
     let pass = target.pass;
-    let job = target.pass.job.id;
-    let position = || JobPosition::read(&target.reader, job, || target.now_us());
+    let job = pass.job.id;
+    let read_position = || JobPosition::read(&target.reader, job, || target.now_us());
+
+    // An earlier pass may have left a batch under way, which still moves the position.
     target.barrier(Barrier::Idle(job)).await?;
     let plan = pass.view.update_plan(job)?;
     let rows = target.rows()?;
     let row_count = rows.len() as u64;
-    let mut rows = ScanCursor::new(rows, position()?.last_key.as_ref());
+    let mut rows = ScanCursor::new(rows, read_position()?.last_key.as_ref());
+
+    // Each batch is committed before the next is sent, so the position never passes a row that was left out.
     let failure = loop {
-        // The partition evaluates the condition again, as a row may change meanwhile.
-        let keys = next_batch(&mut rows, pass.batch_rows / ROW_COST, |row, steps| {
-            let key = plan.filter.matches(&row, steps)?.then(|| Key::from_packed(row.key())).transpose()?;
-            Ok(key.map(|key| (BYTE_COST * plan.weight(&row), key)))
+        // This only selects candidates. The primary evaluates the condition again, because a row may change
+        // meanwhile.
+        let batch = next_batch(&mut rows, pass.batch_rows / ROW_COST, |row, steps| {
+            if !plan.filter.matches(&row, steps)? {
+                return Ok(None);
+            }
+            let key = Key::from_packed(row.key())?;
+            Ok(Some((BYTE_COST * plan.weight(&row), key)))
         });
-        match keys.await {
-            Ok(Some(keys)) => target.submit(JobWork::Update(job, keys)).await?,
-            end => break end.err(),
-        };
+        match batch.await {
+            Ok(Some(keys)) => {
+                target.submit(JobWork::Update(job, keys)).await?;
+            }
+            Ok(None) => break None,
+            Err(error) => break Some(error),
+        }
     };
-    let JobPosition { tally, refusal, .. } = position()?;
+
+    // The counts are stored with the position, so they include the rows of earlier passes.
+    let JobPosition { tally, refusal, .. } = read_position()?;
     let mut part = JobPart { tally, refusal, ..JobPart::new(target.partition) };
     if let Some(error) = failure {
         return condition_failed(part, error);

@@ -1,8 +1,11 @@
-//! The writes that follow a change at the origin.
+//! The writes that make a map follow the inserts, updates and deletes of an upstream table.
 //!
-//! A state map has the origin's rows that pass `where`. So an update can make a row enter or leave the map,
-//! as it does under a row filter of PostgreSQL's publications. An event map keeps every row that has entered
-//! it, and only its labels follow the origin.
+//! A connector, such as that of PostgreSQL or Debezium, describes each as a [`Change`], and gets back the
+//! [`Writes`] for the map. Updates are handled in the module `update`.
+//!
+//! A state map mirrors the upstream rows that pass the source's `where`. So an update can make a row enter or
+//! leave the map, as it does under a row filter of PostgreSQL's publications. An event map keeps every row
+//! that has entered it, and only its labels (the columns whose values become known later) follow the table.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,17 +16,17 @@ use embergrid_types::{Error, KeyKind, Result};
 use super::{Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, origin::Record};
 use crate::partition::{ReplacementKind, SnapshotKind};
 
-const TOMBSTONE_HINT: &str =
-    "the key of a tombstone must identify its row: write a JSON object or an Avro record of key and affinity";
+const TOMBSTONE_HINT: &str = "the key of a tombstone must identify its row: \
+                              write a JSON object or an Avro record of key and affinity";
 
-/// A change of one row at the origin.
+/// A change of one row of the upstream table.
 #[derive(Clone, Copy)]
 pub enum Change<'a> {
     /// An insert of this row.
     Insert(&'a dyn Fields),
     /// An update.
     Update {
-        /// What is known of the row before the update.
+        /// The row before the update, as far as the change discloses it.
         old: Old<'a>,
         /// The row after the update.
         new: &'a dyn Fields,
@@ -37,17 +40,18 @@ pub enum Change<'a> {
 pub enum Old<'a> {
     /// Only the record's `@key`, if it has one. An update has not changed the key.
     Unknown,
-    /// The origin's key. Other fields are absent or null.
+    /// The row's key in the upstream table. Other fields are absent or null.
     Key(&'a dyn Fields),
     /// The whole row, as with `REPLICA IDENTITY FULL`.
     Row(&'a dyn Fields),
 }
 
-/// The records that a change stands for, the removal first. It has both only if the row's key has changed.
+/// The effect of one change on the map: a removal, followed by a write. Both are present only if the row's
+/// key has changed. An error in either becomes a dead letter, a record that the connector sets aside.
 pub struct Writes {
     /// The removal of the old row.
     pub removal: Option<Result<Decoded>>,
-    /// `Ok(None)` if `where` has dropped the change.
+    /// The write of the new row, or `Ok(None)` if `where` has dropped the change.
     pub write: Option<Result<Option<Decoded>>>,
 }
 
@@ -55,7 +59,7 @@ impl Writes {
     /// The writes of a change that has no effect.
     pub const NONE: Writes = Writes { removal: None, write: None };
 
-    /// The write, or else the removal.
+    /// The write if there is one, and otherwise the removal.
     pub fn single(self) -> Result<Option<Decoded>> {
         self.write.unwrap_or_else(|| self.removal.transpose())
     }
@@ -65,13 +69,17 @@ impl Writes {
         Writes { removal: None, write: Some(write) }
     }
 
-    /// `Ok(None)` is the removal of a row that `where` had dropped.
+    /// A removal without a write. `Ok(None)` says that `where` drops the row, and is reported like any other
+    /// dropped change.
     pub fn of_removal(removal: Result<Option<Decoded>>) -> Self {
-        Writes { write: matches!(removal, Ok(None)).then_some(Ok(None)), removal: removal.transpose() }
+        match removal.transpose() {
+            Some(removal) => Writes { removal: Some(removal), write: None },
+            None => Writes::of_write(Ok(None)),
+        }
     }
 }
 
-/// A dead letter.
+/// Makes the whole change a dead letter.
 impl From<Error> for Writes {
     fn from(error: Error) -> Self {
         Writes::of_write(Err(error))
@@ -88,8 +96,11 @@ impl Mapping {
         }
     }
 
-    /// The write of an inserted row. Its key may be stored already: PostgreSQL reports a row that changes its
-    /// partition as a delete and an insert.
+    /// The write for an inserted row.
+    ///
+    /// The map may have its key already, because PostgreSQL reports a row that moves to another partition of
+    /// its table as a delete and an insert. So even a row that `where` drops may change the labels of an
+    /// event.
     #[inline]
     pub fn insert(&self, metadata: &Metadata<'_>, new: &dyn Fields) -> Result<Option<Decoded>> {
         match self.write(metadata, new)? {
@@ -101,17 +112,20 @@ impl Mapping {
     /// The writes for a row of a snapshot within a stream of changes, as Debezium sends it. The snapshot need
     /// not be the first, so the map may have had the row before.
     pub fn snapshot_row(&self, metadata: &Metadata<'_>, row: &dyn Fields) -> Writes {
-        match self.insert(metadata, row) {
-            Ok(None) => Writes::of_removal(Ok(self.superseded(metadata, row))),
-            Ok(Some(mut written)) => {
-                if self.puts_events && !written.is_filtered {
-                    written.op.mark_as(ReplacementKind::Upsert);
-                }
-                written.snapshot = Some(SnapshotKind::Live);
-                Writes::of_write(Ok(Some(written)))
-            }
-            write => Writes::of_write(write),
+        let mut written = match self.insert(metadata, row) {
+            Ok(Some(written)) => written,
+            // The row fails `where` now, but an earlier version of it may be in the map.
+            Ok(None) => return Writes::of_removal(Ok(self.superseded(metadata, row))),
+            Err(error) => return Writes::from(error),
+        };
+
+        // The event may have been counted and have expired since. A put would count it again, whereas an
+        // upsert becomes an event only if it is newer than every expired row.
+        if self.puts_events && !written.is_filtered {
+            written.op.mark_as(ReplacementKind::Upsert);
         }
+        written.snapshot = Some(SnapshotKind::Live);
+        Writes::of_write(Ok(Some(written)))
     }
 
     /// Counts a delete or a truncation that leaves the map as it is.
@@ -119,9 +133,10 @@ impl Mapping {
         self.watch.ignored.fetch_add(1, Relaxed);
     }
 
-    /// The partition gives a removal its [effect](DeleteEffect). One that has none is not sent, and so needs
-    /// no valid key.
+    /// The writes for a deleted row. This only identifies the row: its partition applies the source's
+    /// [`DeleteEffect`], which may be to set a label instead of removing the row.
     fn delete(&self, metadata: &Metadata<'_>, old: Old<'_>) -> Writes {
+        // A delete without an effect is not sent, and so needs no valid key.
         if self.deletes == DeleteEffect::Ignored && !Mutant::SourceRemovesEvents.is_on() {
             self.count_ignored();
             return Writes::NONE;
@@ -133,37 +148,43 @@ impl Mapping {
             Old::Row(row) => Record::new(self, metadata, row),
         };
 
-        // An event that has stopped passing `where` is still in the map.
+        // An event that has stopped passing `where` is still in the map, so its delete must not be dropped.
         if self.puts_events && self.excludes(metadata, deleted.fields) {
             return Writes::of_removal(deleted.removal().map(Some));
         }
         Writes::of_removal(deleted.delete())
     }
 
-    /// The removal of the row that `@key` identifies, for a record without a value. None if its metadata
-    /// alone fails `where`.
+    /// The removal for a tombstone, a record that has a `@key` but no value. `None` if its metadata alone
+    /// fails `where`.
     pub fn tombstone(&self, metadata: &Metadata<'_>) -> Result<Option<Decoded>> {
         self.read_key(metadata, |key| key.delete()).map_err(|error| error.hint(TOMBSTONE_HINT))
     }
 
-    /// Reads a record's key in place of its value.
+    /// Calls `read` with a record whose fields come from `@key` instead of its value.
     pub(super) fn read_key<T>(
         &self,
         metadata: &Metadata<'_>,
         read: impl Fn(&Record<'_>) -> Result<T>,
     ) -> Result<T> {
         check_size(metadata.key.unwrap_or_default())?;
-        let read = |fields: &dyn Fields| read(&Record::partial(self, metadata, fields));
-        let mut inputs = self.inputs_of(&self.key);
-        match (inputs.next(), inputs.next()) {
-            _ if metadata.has_key_fields() => read(&KeyFields(metadata)),
-            (Some(only), None) => read(&SingleKey {
-                metadata,
-                input: only.index,
-                is_bytes: self.key_kind == Some(KeyKind::Bytes),
-            }),
-            _ => read(&NoFields),
+
+        // A key such as `{"id": 7, "card": "c-1"}` names its fields.
+        if metadata.has_key_fields() {
+            return read(&Record::partial(self, metadata, &KeyFields(metadata)));
         }
+
+        // A key such as `7` does not, so it can stand for a field only if the map's key reads exactly one.
+        let mut inputs = self.inputs_of(&self.key);
+        if let Some(only) = inputs.next()
+            && inputs.next().is_none()
+        {
+            let is_bytes = self.key_kind == Some(KeyKind::Bytes);
+            let key = SingleKey { metadata, input: only.index, is_bytes };
+            return read(&Record::partial(self, metadata, &key));
+        }
+
+        read(&Record::partial(self, metadata, &NoFields))
     }
 
     /// The outcome of a record whose value cannot be decoded: a dead letter, unless its metadata alone fails
@@ -175,14 +196,19 @@ impl Mapping {
 }
 
 impl Record<'_> {
-    /// The removal of its row, unless `where` is known to drop that: another row of the origin may have the
-    /// same key in the map.
+    /// The removal of the record's row, or `None` if that row is known to fail `where`. The map may then have
+    /// another upstream row under the same key, which must stay.
     fn delete(&self) -> Result<Option<Decoded>> {
-        self.passes().unwrap_or(true).then(|| self.removal()).transpose()
+        let may_pass = self.passes().unwrap_or(true);
+        if !may_pass {
+            return Ok(None);
+        }
+        self.removal().map(Some)
     }
 }
 
-/// The new row of an update, with the unchanged values that the old one discloses.
+/// The new row of an update. A large value that the update leaves out as [unchanged](Field::Unchanged) is
+/// taken from the old row, if the change discloses it there.
 struct Completed<'a> {
     old: Old<'a>,
     new: &'a dyn Fields,
@@ -192,15 +218,17 @@ impl Fields for Completed<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         match (self.new.get(input)?, self.old) {
             (Some(Field::Unchanged), Old::Row(row)) => row.get(input),
-            (Some(Field::Unchanged), Old::Key(key)) => {
-                Ok(key.get(input)?.filter(|field| !field.is_null()).or(Some(Field::Unchanged)))
-            }
+            (Some(Field::Unchanged), Old::Key(key)) => match key.get(input)? {
+                Some(field) if !field.is_null() => Ok(Some(field)),
+                // Outside the key, a null only says that the old value was not sent.
+                _ => Ok(Some(Field::Unchanged)),
+            },
             (field, _) => Ok(field),
         }
     }
 }
 
-/// The fields of a record's key, in place of those of its value.
+/// Presents the fields of a record's `@key` as if they were those of its value.
 pub(super) struct KeyFields<'a>(pub(super) &'a Metadata<'a>);
 
 impl Fields for KeyFields<'_> {
@@ -209,10 +237,12 @@ impl Fields for KeyFields<'_> {
     }
 }
 
-/// A record's key that is a single value, in place of the one field of the row's key.
+/// Presents a `@key` that is a single value as the one field that the map's key reads.
 struct SingleKey<'a> {
     metadata: &'a Metadata<'a>,
+    /// The index of that field among the mapping's inputs.
     input: usize,
+    /// Whether the map's keys are of type `bytes`, so that `@key` is taken undecoded.
     is_bytes: bool,
 }
 
@@ -221,8 +251,11 @@ impl Fields for SingleKey<'_> {
         if input.index != self.input {
             return Ok(None);
         }
-        match self.metadata.get(Part::Key, &Input::new(0, Vec::new()), self.is_bytes)? {
-            // The output of a serializer may well be UTF-8, and would silently match no row.
+
+        let whole_key = Input::new(0, Vec::new());
+        match self.metadata.get(Part::Key, &whole_key, self.is_bytes)? {
+            // A binary key, such as Avro after the zero byte of a schema registry's prefix, may well be valid
+            // UTF-8. Taken as text, it would silently match no row.
             Some(Field::Text(text)) if text.starts_with(|first: char| first.is_ascii_control()) => {
                 Err(Error::invalid("the key of the tombstone is binary"))
             }

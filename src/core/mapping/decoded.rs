@@ -1,4 +1,8 @@
-//! The write that a record has become, and the limit on the size of a record.
+//! The result of mapping a source's record, and the limit on the size of a record.
+//!
+//! A [`Decoded`] says which row the record concerns, and what happens to it. The connector adds the record's
+//! split (its topic partition, file or replication slot) and its offset there, and sends the resulting
+//! [`SourceRecord`] to the row's partition.
 
 use embergrid_base::row::SortKey;
 use embergrid_types::{Error, Key, Offset, Result, SplitId, Timestamp};
@@ -8,26 +12,28 @@ use crate::partition::{MapView, RecordOp, SnapshotKind, SourceRecord};
 /// The row that a record is about, and its effect on it.
 #[derive(Clone, Debug)]
 pub struct Decoded {
-    /// With the affinity, and of the map's key type.
+    /// The row's key, with its affinity, converted to the map's key type.
     pub key: Key,
-    /// What happens to the row.
+    /// The operation on the row.
     pub op: RecordOp,
-    /// See [`SourceRecord::absent`].
+    /// The columns that are null only because the record lacks their fields: see [`SourceRecord::absent`].
     pub absent: Vec<u16>,
-    /// Whether one of its times suggests that its expression has the wrong unit.
+    /// Whether an expression has computed a time in January 1970, which suggests that it assumes the wrong
+    /// unit. This only raises a warning, and is not sent to the partition.
     pub has_time_in_1970: bool,
-    /// See [`SourceRecord::is_filtered`].
+    /// Whether `where` has dropped the record, so that `op` only removes the row or sets the labels of an
+    /// event.
     pub is_filtered: bool,
-    /// See [`SourceRecord::position`].
+    /// The position of the change in the upstream database's log, by which a redelivery is recognized.
     pub position: Option<u64>,
-    /// See [`SourceRecord::changed_at`].
+    /// The time of the upstream change, if it is known. It dates a label that states no time.
     pub changed_at: Option<Timestamp>,
-    /// See [`SourceRecord::snapshot`].
+    /// Set if the record is a row of a snapshot of its table, and not a change.
     pub snapshot: Option<SnapshotKind>,
 }
 
 impl Decoded {
-    /// A change that has all of its fields, and no position at the origin.
+    /// A write for a record that has all of its fields, and no upstream position or time.
     #[inline]
     pub fn new(key: Key, op: RecordOp) -> Self {
         Decoded {
@@ -42,7 +48,7 @@ impl Decoded {
         }
     }
 
-    /// The record for its partition, at this place in its source.
+    /// Converts it to the form that is sent to its partition.
     #[inline]
     pub fn into_record(self, split: SplitId, offset: Offset) -> SourceRecord {
         let Decoded { key, op, absent, is_filtered, position, changed_at, snapshot, has_time_in_1970: _ } =
@@ -57,7 +63,8 @@ impl Decoded {
         }
     }
 
-    /// The place of the written row in the order of `map load`; none unless the map has rolling features.
+    /// The event time and the key of the written row, by which `map load` would sort it. `None` if no whole
+    /// row is written, or the map has no rolling features and thus no event time.
     pub fn sort_key(&self, map: &MapView) -> Option<SortKey> {
         let time = map.rolling.as_ref()?.time_in(self.op.row()?)?;
         Some(SortKey { time_us: time.as_micros(), key: self.key.clone() })

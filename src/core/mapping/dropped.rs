@@ -1,5 +1,9 @@
-//! The effect of a record that `where` drops on the earlier version of its row: a state map removes that row,
-//! and an event takes the record's labels.
+//! The effect of a record that the source's `where` drops on an earlier version of its row.
+//!
+//! Under `where = "status = 'open'"`, an order that is closed upstream arrives as a record that the filter
+//! drops, while the map still has the open order. A state map, which mirrors the upstream table, must then
+//! remove the row. An event map keeps it, but takes the record's labels: the columns that may change after
+//! the event, such as `is_fraud`.
 
 use embergrid_catalog::DeleteEffect;
 use embergrid_types::Result;
@@ -10,28 +14,46 @@ use super::{
 };
 
 impl Mapping {
-    /// Whether `where` has dropped a record for the values of its row. If it was for the event's fields, the
-    /// record may be about another table; if for an absent field, a misspelt name would empty the map.
+    /// Given a record that `where` has dropped, returns whether the values of its row are the reason. Only
+    /// then may the record change the stored row.
     pub(super) fn excludes(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> bool {
+        // The records are all from one table, whose columns were checked against the mapping.
+        if self.stream == Stream::Table {
+            return true;
+        }
+
+        // In the strict role, an absent field does not make `where` false. Otherwise a misspelt name would
+        // empty the map.
         let fails = |fields: &dyn Fields| {
-            matches!(Record::new(self, metadata, fields).with_role(Role::Strict).passes(), Ok(false))
+            let record = Record::new(self, metadata, fields).with_role(Role::Strict);
+            matches!(record.passes(), Ok(false))
         };
-        self.stream == Stream::Table || (fails(fields) && !fails(&EventFields(fields)))
+
+        // A record that fails even without the fields of its row, as it may under `__table = 'orders'`, may
+        // be about another table.
+        fails(fields) && !fails(&EventFields(fields))
     }
 
-    /// The removal for a dropped record that is the new state of its `@key`. None unless that is also its key
-    /// in the map: else the row may have come from another key.
+    /// The removal of the row that a dropped record supersedes, where each record is the new state of its
+    /// `@key`. `None` if the stored row is to stay.
     pub fn superseded(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<Decoded> {
         if self.deletes != DeleteEffect::RemovesRow || !self.is_put() || !self.excludes(metadata, fields) {
             return None;
         }
-        let key = self.read_key(metadata, |key| key.key()).ok()?;
+
+        // If the record's `@key` is not also its key in the map, the stored row may have come from a record
+        // with another `@key`, which this one does not supersede.
+        let record_key = self.read_key(metadata, |key| key.key()).ok()?;
         let removal = Record::new(self, metadata, fields).removal().ok()?;
-        (removal.key.payload() == key.payload()).then_some(Decoded { is_filtered: true, ..removal })
+        if removal.key.payload() != record_key.payload() {
+            return None;
+        }
+
+        Some(Decoded { is_filtered: true, ..removal })
     }
 
-    /// The record that makes the labels of an event follow a row that `where` drops. It never creates a row.
-    /// None in a state map, and if the row has no label or no valid key.
+    /// The write that copies the labels of a dropped record to its stored event. It never creates a row.
+    /// `None` in a state map, and if the record has no label or no valid key.
     pub fn labels_of_dropped(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         if !self.puts_events || self.labels.is_empty() || !self.excludes(metadata, fields) {
             return Ok(None);
@@ -40,7 +62,8 @@ impl Mapping {
     }
 }
 
-/// The fields that describe a change and not its row, such as `__op` and `__table`.
+/// A view of a record with only the fields that describe the change and not its row, such as Debezium's
+/// `__op` and `__table`.
 struct EventFields<'a>(&'a dyn Fields);
 
 impl Fields for EventFields<'_> {

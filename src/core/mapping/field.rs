@@ -1,4 +1,8 @@
-//! The fields of a record, and their conversion to keys and column values.
+//! The fields of a source's record, and their conversion to keys and column values.
+//!
+//! Each decoder presents a parsed record through the trait [`Fields`]. The conversions are all here, so that
+//! they are the same for every encoding. A value converts to a column of another type if nothing is lost:
+//! `"12.50"` becomes a float, and `4711` a text.
 
 use std::{borrow::Cow, fmt::Display};
 
@@ -18,14 +22,14 @@ pub enum Field<'a> {
     Text(Cow<'a, str>),
     /// A value that converts like a member of a JSON object: a decimal, an array, a nested document.
     Json(Value),
-    /// A value that an update has not changed, and that the origin has left out, such as one in PostgreSQL's
-    /// TOAST.
+    /// A value that an update has not changed, and that the upstream database has therefore left out, as
+    /// PostgreSQL does with large (TOAST) values.
     Unchanged,
 }
 
 /// A record with named fields.
 pub trait Fields {
-    /// The field of an input; none if the record does not have it, which is not the same as null.
+    /// The value of the field `input`. `None` if the record does not have it, which is not the same as null.
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>>;
 
     /// The cells `NAME_0`, `NAME_1` and so on, if the record spreads a vector over them in place of the field
@@ -48,8 +52,10 @@ impl Field<'_> {
     /// An unsigned integer. One beyond `i64` still fits a key of type `str`, or a float that holds it
     /// exactly.
     pub fn unsigned(number: u64) -> Self {
-        i64::try_from(number)
-            .map_or_else(|_| Field::Json(number.into()), |number| Field::Scalar(Scalar::I64(number)))
+        match i64::try_from(number) {
+            Ok(number) => Field::Scalar(Scalar::I64(number)),
+            Err(_) => Field::Json(number.into()),
+        }
     }
 
     /// The value as JSON.
@@ -79,7 +85,7 @@ impl Field<'_> {
         matches!(self, Field::Scalar(Scalar::Null) | Field::Json(Value::Null))
     }
 
-    /// Turns JSON that is no scalar into its text.
+    /// Turns an array, an object or an integer beyond `i64` into its JSON text, which an expression can read.
     pub fn flattened(self) -> Self {
         match &self {
             Field::Json(value) if self.as_scalar().is_none() => Field::Text(value.to_string().into()),
@@ -87,104 +93,118 @@ impl Field<'_> {
         }
     }
 
-    /// Sets the column `at` to this value.
+    /// Converts the value to the type of the column at `index`, and sets that column.
     #[inline]
-    pub(super) fn set(&self, builder: &mut Builder<'_>, at: usize) -> Result<()> {
-        let column = &builder.schema().columns()[at];
+    pub(super) fn set(&self, builder: &mut Builder<'_>, index: usize) -> Result<()> {
+        let column = &builder.schema().columns()[index];
         match self {
-            Field::Scalar(value) => set_scalar(builder, at, column.kind, *value),
+            Field::Scalar(value) => set_scalar(builder, index, column.kind, *value),
             Field::Json(json) => match (column.kind, self.as_scalar()) {
-                (Kind::Str, None) => builder.set(at, Scalar::Str(&json.to_string())),
-                (Kind::Bytes, _) | (_, None) => set_json(builder, at, json),
-                (kind, Some(value)) => set_scalar(builder, at, kind, value),
+                (Kind::Str, None) => builder.set(index, Scalar::Str(&json.to_string())),
+                // JSON has its own forms for bytes (base64) and for vectors (arrays).
+                (Kind::Bytes, _) | (_, None) => set_json(builder, index, json),
+                (kind, Some(value)) => set_scalar(builder, index, kind, value),
             },
             Field::Unchanged => Ok(()),
             Field::Text(text) => match column.kind {
-                Kind::Str => builder.set(at, Scalar::Str(text)),
-                Kind::Bytes if text.is_empty() => builder.set(at, Scalar::Bytes(&[])),
+                Kind::Str => builder.set(index, Scalar::Str(text)),
+                Kind::Bytes if text.is_empty() => builder.set(index, Scalar::Bytes(&[])),
+                // 14 digits may spell a date and a time, such as `20240229120000`. `set_scalar` refuses
+                // those, instead of reading them as milliseconds.
                 Kind::Timestamp
                     if text.len() == 14
                         && let Ok(number) = text.parse() =>
                 {
-                    set_scalar(builder, at, Kind::Timestamp, Scalar::I64(number))
+                    set_scalar(builder, index, Kind::Timestamp, Scalar::I64(number))
                 }
-                _ => set_text(builder, at, text.trim()),
+                _ => set_text(builder, index, text.trim()),
             },
         }
     }
 
-    /// Converts it to a key of a map's key type. An empty key is refused: all records without one would share
-    /// a row.
+    /// Converts the value to a key. `kind` is the map's key type, or `None` if it takes keys of any type.
     pub(super) fn into_key(self, kind: Option<KeyKind>) -> Result<Key> {
-        let parse = |text: &str| match text.trim().is_empty() {
-            true => Err(Error::invalid("the key is empty").hint("give each record its key")),
-            false => Key::parse(text, kind, None),
-        };
-        let not_a_key = |value: &dyn Display| {
-            Err(Error::invalid(format!("{value} is not a key"))
-                .hint("a key is a string, or an integer of up to 64 bits"))
-        };
         match self {
             Field::Scalar(Scalar::I32(number)) => Field::Scalar(Scalar::I64(number.into())).into_key(kind),
             Field::Scalar(Scalar::I64(number)) if kind == Some(KeyKind::I64) => Ok(Key::from(number)),
-            Field::Scalar(Scalar::I64(number)) => parse(&number.to_string()),
-            Field::Scalar(Scalar::Str(text)) => parse(text),
+            Field::Scalar(Scalar::I64(number)) => parse_key(&number.to_string(), kind),
+            Field::Scalar(Scalar::Str(text)) => parse_key(text, kind),
             Field::Scalar(Scalar::Bytes(bytes)) => match (kind, str::from_utf8(bytes)) {
                 (Some(KeyKind::Bytes), _) | (None, Err(_)) if !bytes.is_empty() => {
                     Ok(Key::new(KeyRef::Bytes(bytes), None)?)
                 }
-                (_, Ok(text)) => parse(text),
+                (_, Ok(text)) => parse_key(text, kind),
                 (_, Err(_)) => Err(Error::invalid("the key is not UTF-8")
                     .hint("write keys as text, integers in decimal, or give the map keys of type bytes")),
             },
             Field::Scalar(Scalar::F64(number)) if let Some(number) = whole(number) => {
-                parse(&number.to_string())
+                parse_key(&number.to_string(), kind)
             }
-            Field::Scalar(other) => not_a_key(&other),
-            Field::Text(text) => parse(&text),
-            Field::Json(Value::String(text)) => parse(&text),
-            // A float may have been rounded.
-            Field::Json(Value::Number(number)) if !number.is_f64() => parse(&number.to_string()),
-            Field::Json(other) => other
-                .as_f64()
-                .and_then(whole)
-                .map_or_else(|| not_a_key(&other), |number| parse(&number.to_string())),
-            Field::Unchanged => not_a_key(&"a value that the change leaves out"),
+            Field::Scalar(other) => Err(not_a_key(&other)),
+            Field::Text(text) => parse_key(&text, kind),
+            Field::Json(Value::String(text)) => parse_key(&text, kind),
+            Field::Json(Value::Number(number)) if !number.is_f64() => parse_key(&number.to_string(), kind),
+            // A float may have been rounded, so it is a key only if it stands for exactly one integer.
+            Field::Json(other) => match other.as_f64().and_then(whole) {
+                Some(number) => parse_key(&number.to_string(), kind),
+                None => Err(not_a_key(&other)),
+            },
+            Field::Unchanged => Err(not_a_key(&"a value that the change leaves out")),
         }
     }
 }
 
-/// The integer of a whole float, if no other integer rounds to the same float.
-pub(super) fn whole(number: f64) -> Option<i64> {
-    (number.fract() == 0.0 && number.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64).then_some(number as i64)
+/// Parses a key. An empty one is refused, because all records without a key would share one row.
+fn parse_key(text: &str, kind: Option<KeyKind>) -> Result<Key> {
+    if text.trim().is_empty() {
+        return Err(Error::invalid("the key is empty").hint("give each record its key"));
+    }
+    Key::parse(text, kind, None)
 }
 
-/// Sets a column to a typed value. Beyond the conversions of the SDK, it makes those that lose nothing.
+fn not_a_key(value: &dyn Display) -> Error {
+    Error::invalid(format!("{value} is not a key")).hint("a key is a string, or an integer of up to 64 bits")
+}
+
+/// Converts a float without a fraction to an integer. `None` from 2^53 on, where several integers round to
+/// the same float.
+pub(super) fn whole(number: f64) -> Option<i64> {
+    const EXACT_BELOW: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
+    let is_exact_integer = number.fract() == 0.0 && number.abs() < EXACT_BELOW;
+    is_exact_integer.then_some(number as i64)
+}
+
+/// Sets the column at `index`, which is of type `kind`, to a typed value. In addition to the conversions that
+/// [`Builder::set`] makes for any client, this makes those that lose nothing.
 #[inline]
-fn set_scalar(builder: &mut Builder<'_>, at: usize, kind: Kind, value: Scalar<'_>) -> Result<()> {
-    /// The digits of epoch milliseconds from 2001 to 2286. Other lengths may be dates, as `202402291200`.
+fn set_scalar(builder: &mut Builder<'_>, index: usize, kind: Kind, value: Scalar<'_>) -> Result<()> {
+    /// The number of digits of epoch milliseconds from 2001 to 2286.
     const MILLIS_DIGITS: usize = 13;
+
     match (kind, value) {
-        (Kind::Str, Scalar::Str(_) | Scalar::Null) | (Kind::Bytes, _) => builder.set(at, value),
+        (Kind::Str, Scalar::Str(_) | Scalar::Null) | (Kind::Bytes, _) => builder.set(index, value),
         (Kind::Str, Scalar::Bytes(bytes)) => {
-            builder.set(at, str::from_utf8(bytes).map_or(value, Scalar::Str))
+            builder.set(index, str::from_utf8(bytes).map_or(value, Scalar::Str))
         }
-        (Kind::Str, Scalar::Vector(_)) => builder.set(at, Scalar::Str(&scalar_to_json(value).to_string())),
+        (Kind::Str, Scalar::Vector(_)) => builder.set(index, Scalar::Str(&scalar_to_json(value).to_string())),
         // Data frames write NaN for a missing text.
-        (Kind::Str, _) if value.as_f64().is_some_and(f64::is_nan) => builder.set(at, Scalar::Null),
-        (Kind::Str, _) => builder.set(at, Scalar::Str(&value.to_string())),
+        (Kind::Str, _) if value.as_f64().is_some_and(f64::is_nan) => builder.set(index, Scalar::Null),
+        (Kind::Str, _) => builder.set(index, Scalar::Str(&value.to_string())),
+        // A string is read as milliseconds only if it has their usual length. Digits of another length may
+        // spell a date, such as `202402291200`.
         (Kind::Timestamp, Scalar::Str(text)) if !matches!(text.len(), 0 | MILLIS_DIGITS) => {
-            builder.set(at, value)
+            builder.set(index, value)
         }
-        // As milliseconds, these would be in the 26th or 27th century.
+        // As milliseconds, these numbers would be in the 26th or 27th century.
         (Kind::Timestamp, Scalar::I64(number @ 19_000_000_000_000..21_000_000_000_000)) => {
             Err(Error::invalid(format!("{number} looks like the digits of a date, not milliseconds")))
         }
-        (_, Scalar::Str(text)) => set_text(builder, at, text.trim()),
+        (_, Scalar::Str(text)) => set_text(builder, index, text.trim()),
         (
             Kind::Bool,
             Scalar::I32(0 | 1) | Scalar::I64(0 | 1) | Scalar::F32(0.0 | 1.0) | Scalar::F64(0.0 | 1.0),
-        ) => builder.set(at, Scalar::Bool(value.as_i64() == Some(1))),
-        _ => builder.set(at, value),
+        ) => builder.set(index, Scalar::Bool(value.as_i64() == Some(1))),
+        _ => builder.set(index, value),
     }
 }

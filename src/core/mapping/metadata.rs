@@ -1,4 +1,8 @@
-//! The parts of a record beside its value: `@key`, `@headers`, `@time`, `@topic` and `@id`.
+//! The parts of a source's record beside its value. The source's expressions read them as `@key`, `@headers`,
+//! `@time`, `@topic` and `@id`.
+//!
+//! A connector fills in the parts that its system has. Fields within the key and the headers are found by the
+//! path of an [`Input`], and not by its index. The empty path stands for the whole key.
 
 use std::fmt::Display;
 
@@ -13,17 +17,16 @@ use super::{Field, Fields, Input, Part, json_object};
 pub struct Metadata<'a> {
     /// The bytes of a Kafka record's key.
     pub key: Option<&'a [u8]>,
-    /// `@key`, by the path of an input and not by its index. The empty path is the whole key. Without it,
-    /// `key` is text or JSON.
+    /// The decoded `@key`, if the connector has decoded it. Otherwise `key` is read as text or JSON.
     pub decoded_key: Option<&'a dyn Fields>,
-    /// `@headers`, likewise by path.
+    /// `@headers`: the headers of a Kafka record, or the user properties of an MQTT message.
     pub headers: Option<&'a dyn Fields>,
-    /// `@time`: the time of a Kafka record, of a commit, of the arrival of a message.
+    /// `@time`: the time of a Kafka record, of a commit, or of the arrival of a message.
     pub time: Option<Timestamp>,
     /// `@topic`: the topic, the table, or the path of the file.
     pub topic: &'a str,
-    /// `@id`: names the split and the offset, and no other record. None if the record has no lasting
-    /// position.
+    /// `@id`: a unique name for the record, made of its split (topic partition, file or table) and its offset
+    /// there. `None` if the record has no lasting position.
     pub id: Option<&'a dyn Display>,
 }
 
@@ -41,11 +44,15 @@ impl<'a> Metadata<'a> {
                 self.key.map(|key| Field::Scalar(Scalar::Bytes(key)))
             }
             Part::Key => self.in_key(input)?,
-            Part::Headers => self.headers.map_or(Ok(None), |headers| headers.get(input))?,
+            Part::Headers => match self.headers {
+                Some(headers) => headers.get(input)?,
+                None => None,
+            },
             Part::Time => self.time.map(|time| Field::Scalar(Scalar::Timestamp(time))),
             Part::Topic => Some(Field::Scalar(Scalar::Str(self.topic))),
             Part::Id => self.id.map(|id| Field::Text(id.to_string().into())),
         };
+
         Ok(match field {
             Some(Field::Scalar(Scalar::Bytes(bytes)))
                 if !wants_bytes && let Ok(text) = str::from_utf8(bytes) =>
@@ -56,24 +63,28 @@ impl<'a> Metadata<'a> {
         })
     }
 
-    /// Whether the key has fields, and is not a single value.
+    /// Whether the key has named fields, like `{"id": 7}`, and is not a single value.
     pub fn has_key_fields(&self) -> bool {
         match self.decoded_key {
             Some(key) => {
-                matches!(key.get(&Input::new(0, Vec::new())), Ok(Some(Field::Json(Value::Object(_)))))
+                let whole_key = Input::new(0, Vec::new());
+                matches!(key.get(&whole_key), Ok(Some(Field::Json(Value::Object(_)))))
             }
             None => self.key.and_then(json_object).is_some(),
         }
     }
 
-    /// The value at a path within the key. A whole key with one field is that field, and one with several is
-    /// their JSON.
+    /// The value at a path within the key.
     pub fn in_key(&self, input: &Input) -> Result<Option<Field<'a>>> {
         let Some(key) = self.decoded_key else {
-            let raw = self.key.and_then(json_object).or(self.key);
-            return raw.map_or(Ok(None), |raw| Field::Scalar(Scalar::Bytes(raw)).follow(&input.path));
+            let Some(bytes) = self.key else { return Ok(None) };
+            let without_prefix = json_object(bytes).unwrap_or(bytes);
+            return Field::Scalar(Scalar::Bytes(without_prefix)).follow(&input.path);
         };
+
         match key.get(input)? {
+            // The whole of a key with one field, such as `{"id": 7}`, reads as that field. A key with several
+            // fields reads as its JSON text.
             Some(Field::Json(Value::Object(fields))) if input.path.is_empty() => match fields.keys().next() {
                 Some(only) if fields.len() == 1 => key.get(&Input::named(only)),
                 _ => Ok(Some(Field::Text(Value::Object(fields).to_string().into()))),

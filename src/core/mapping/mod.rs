@@ -1,20 +1,30 @@
-//! PURE: maps the fields of a record to the key and the columns of a row.
+//! PURE: turns the records of a source connector into writes to its map.
 //!
-//! The connectors parse a record, and show it here as [`Fields`]. So all encodings and all systems share one
-//! set of rules, and the simulator can run them without any I/O.
+//! A source's spec has a filter (`where`), and may say which field or expression gives the key and each
+//! column (`columns`). It either puts whole rows, or updates stored ones, optionally only in some columns
+//! (`set`). A [`Mapping`] is that spec, compiled against the map.
+//!
+//! A connector parses a record, and presents its value as [`Fields`] and its other parts as [`Metadata`]. The
+//! mapping returns a [`Decoded`] write, or nothing if `where` drops the record. An error makes the record a
+//! *dead letter*: the connector sets it aside and goes on. All encodings and all external systems thus share
+//! one set of rules, which the simulator can run without any I/O.
+//!
+//! If the records describe the changes of an upstream table, their effect depends on the kind of map. A
+//! *state map* mirrors the table. In an *event map*, the first write fixes a row, and only its *labels*
+//! (columns such as `is_fraud`, whose values become known later) can still change.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `field`, `path`, `metadata`, `hive` | the values of a record, and the paths that lead to them |
 //! | `decoded` | the write that a record becomes |
-//! | `watch` | finds the fields that records never have |
+//! | `watch` | warnings about fields that records never have, or no longer have |
 //! | `plan` | compiles a source's `where`, `columns` and `set` against its map |
-//! | `origin` | the value of a path or an expression in one record |
-//! | `write` | from those values to a put, an update or a removal |
-//! | `change` | the writes that follow an insert, an update or a delete at the origin |
-//! | `update` | those of an update, by which a row may enter `where`, leave it, or get another key |
+//! | `origin` | evaluates a path or an expression on one record |
+//! | `write` | builds a put, an update or a removal from those values |
+//! | `change` | the writes that follow an upstream insert, update or delete |
+//! | `update` | upstream updates, by which a row may enter `where`, leave it, or get another key |
 //! | `dropped` | the effect that a record which `where` drops has on its stored row |
-//! | `time_hint` | the expression that would read a refused time |
+//! | `time_hint` | suggests an expression for a time in an unsupported format |
 
 mod change;
 mod decoded;
@@ -32,7 +42,7 @@ mod write;
 
 use std::sync::Arc;
 
-use embergrid_base::row::{Kind, Patcher, Scalar, Schema};
+use embergrid_base::row::{Column, Kind, Patcher, Scalar, Schema};
 use embergrid_catalog::DeleteEffect;
 use embergrid_definitions::expr::{Part, Step};
 use embergrid_types::{Error, KeyKind, Result, shown_name};
@@ -47,58 +57,72 @@ pub use self::{
     watch::FieldWatch,
 };
 
-/// The filter of a source, and the origins of the key and of each column of its map.
+/// A source's spec, compiled against its map: the filter, and the provenance of the key and of each column.
+///
+/// Columns are identified by their indices in the map's schema.
 pub struct Mapping {
+    /// The distinct fields of a record's value that the key, the columns and the filter read.
     inputs: Vec<Input>,
+    /// The source's `where`.
     filter: Option<Formula>,
     key: Origin,
+    /// The name under which `columns` and error messages refer to the key.
     key_name: String,
+    /// The type of the map's keys, or `None` if it takes keys of any type.
     key_kind: Option<KeyKind>,
-    /// The origin of each column that clients write, by the column's index; none if `set` leaves it out.
+    /// The provenance of each column that clients write, or `None` if `set` leaves the column out.
     columns: Vec<Option<Origin>>,
-    /// For each of `columns`, whether the status should warn when no record has its fields.
+    /// For each of `columns`, whether the source's status should warn when no record has its fields.
     is_expected: Vec<bool>,
+    /// The columns that a model reads. Empty if the source only updates rows.
     model_inputs: Vec<usize>,
     /// The columns of the labels and of their times.
     labels: Vec<usize>,
-    /// The column of the source's `delete_label`.
+    /// The column of the source's `delete_label`, the label that turns true when a row is deleted upstream.
     delete_label: Option<usize>,
-    /// The columns of times that expressions compute, perhaps with the wrong unit.
+    /// The timestamp columns that expressions compute. An expression may assume the wrong unit, so their
+    /// values are checked.
     computed_times: Vec<usize>,
-    /// The glob pattern of a source of files, if they can be in directories, and so in hive partitions.
+    /// The glob pattern of a file source, if it can match files in subdirectories. Their paths may then
+    /// contain hive partitions: directories such as `country=DE`, which supply a field.
     nested_files: Option<String>,
-    /// Whether an event may have expired, so that a later record of its key would be a new one.
+    /// Whether the row of an event may have expired, so that a later record of its key would count as a new
+    /// event.
     pub events_outlive_rows: bool,
     /// Whether the source puts the rows of an event map.
     pub puts_events: bool,
-    /// The effect of a delete at the origin.
+    /// The effect of an upstream delete on the map.
     pub deletes: DeleteEffect,
     watch: Arc<FieldWatch>,
     stream: Stream,
     target: Target,
 }
 
-/// The nature of a source's records.
+/// The way in which the records of a source relate to each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stream {
+    /// Each record stands alone, like a line of a log file.
     Records,
-    /// Each record supersedes the last one of its `@key`.
+    /// Each record supersedes the previous one with the same `@key`, as in a compacted Kafka topic.
     Upserts,
-    /// The changes of a table, in an envelope.
+    /// The changes of a table, each in an envelope such as Debezium's.
     Changes,
-    /// The rows of a table whose columns were checked.
+    /// The rows of a table that the source reads directly. Its columns were checked against the mapping.
     Table,
 }
 
-/// The write that a record becomes.
+/// The kind of write that a record becomes.
 enum Target {
+    /// A put of the record's bytes into a map without columns.
     Plain,
+    /// A put of a whole row.
     Put(Arc<Schema>),
+    /// An update of some columns of a stored row.
     Update(Arc<Schema>, Patcher),
 }
 
 impl Mapping {
-    /// The fields that it reads, without metadata.
+    /// The fields that the mapping reads from a record's value. Metadata such as `@key` is not among them.
     pub fn inputs(&self) -> &[Input] {
         &self.inputs
     }
@@ -108,114 +132,134 @@ impl Mapping {
         self.inputs_of(&self.key).next().is_some()
     }
 
-    /// The fields of the key, without those of the affinity.
+    /// The fields of the key, without those of the affinity (the column that chooses the row's partition).
     pub fn id_inputs(&self) -> impl Iterator<Item = &Input> {
         self.inputs_of(&self.key)
     }
 
-    /// Whether it needs the `@key` of records.
+    /// Whether the connector has to decode the `@key` of records.
     pub fn reads_key(&self) -> bool {
-        self.reader_of(Part::Key).is_some() || (self.stream == Stream::Upserts && self.filter.is_some())
+        // An upsert that `where` drops may remove the row of its `@key`: see `superseded`.
+        let filters_upserts = self.stream == Stream::Upserts && self.filter.is_some();
+        self.reader_of(Part::Key).is_some() || filters_upserts
     }
 
-    /// The name of the key or of a column that reads this part of records, or else `where` if that does.
+    /// Names the first reader of this part of a record: the key, a column, or `where`.
     pub fn reader_of(&self, part: Part) -> Option<&str> {
-        let columns = self.schema().map_or(&[][..], Schema::columns).iter().zip(&self.columns);
-        let columns =
-            columns.filter_map(|(column, origin)| Some((column.name.as_str(), origin.as_ref()?.operands())));
-        let filter = self.filter.iter().map(|filter| ("where", filter.operands.as_slice()));
-        let mut readers =
-            [(self.key_name.as_str(), self.key.operands())].into_iter().chain(columns).chain(filter);
-        readers
-            .find(|(_, operands)| operands.iter().any(|operand| operand.part() == part))
-            .map(|(name, _)| name)
+        let reads_part = |operands: &[Operand]| operands.iter().any(|operand| operand.part() == part);
+
+        if reads_part(self.key.operands()) {
+            return Some(self.key_name.as_str());
+        }
+        for (column, origin) in self.schema_columns().iter().zip(&self.columns) {
+            if let Some(origin) = origin
+                && reads_part(origin.operands())
+            {
+                return Some(column.name.as_str());
+            }
+        }
+        match &self.filter {
+            Some(filter) if reads_part(filter.operands.as_slice()) => Some("where"),
+            _ => None,
+        }
     }
 
-    /// Whether the lack of an input deserves a warning.
+    /// Whether the user should be warned if the upstream table lacks this input.
     pub fn warns_without(&self, input: &Input) -> bool {
-        let expected = self
-            .columns
-            .iter()
-            .zip(&self.is_expected)
-            .filter_map(|(origin, is_expected)| origin.as_ref().filter(|_| *is_expected));
-        self.is_operand(input)
-            || expected.flat_map(|origin| self.inputs_of(origin)).any(|read| read.index == input.index)
+        if self.is_operand(input) {
+            return true;
+        }
+
+        for (origin, &is_expected) in self.columns.iter().zip(&self.is_expected) {
+            if is_expected
+                && let Some(origin) = origin
+                && self.inputs_of(origin).any(|read| read.index == input.index)
+            {
+                return true;
+            }
+        }
+        false
     }
 
-    /// The fields of the key and the affinity.
+    /// The fields of the key and the affinity, which together identify a row.
     pub fn key_inputs(&self) -> impl Iterator<Item = &Input> {
-        let affinity = self.schema().and_then(Schema::affinity).and_then(|at| self.columns[at].as_ref());
+        let affinity_column = self.schema().and_then(Schema::affinity);
+        let affinity = affinity_column.and_then(|column| self.columns[column].as_ref());
         [&self.key].into_iter().chain(affinity).flat_map(|origin| self.inputs_of(origin))
     }
 
-    /// The fields that [`Mapping::sort_key`] reads.
-    pub fn sort_inputs(&self, time: usize) -> impl Iterator<Item = &Input> {
-        let time = self.columns.get(time).into_iter().flatten();
+    /// The fields that [`Mapping::sort_key`] reads: those of the key, the affinity and the event time.
+    pub fn sort_inputs(&self, time_column: usize) -> impl Iterator<Item = &Input> {
+        let time = self.columns.get(time_column).into_iter().flatten();
         self.key_inputs().chain(time.flat_map(|origin| self.inputs_of(origin)))
     }
 
-    /// The fields that decide which rows the map has: those of key, affinity and `where`.
+    /// The fields that decide which rows the map has: those of the key, the affinity and `where`.
     pub fn selecting_inputs(&self) -> impl Iterator<Item = &Input> {
         self.key_inputs().chain(self.filter_inputs())
     }
 
-    /// The fields of `where`.
+    /// The fields that `where` reads.
     pub fn filter_inputs(&self) -> impl Iterator<Item = &Input> {
         let operands = self.filter.iter().flat_map(|filter| &filter.operands);
-        operands.filter_map(|operand| Some(&self.inputs[operand.input()?]))
+        operands.filter_map(Operand::input).map(|index| &self.inputs[index])
     }
 
-    /// The fields of the column of this name.
+    /// The fields that the column of this name reads.
     pub fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
-        let origin = self.schema().and_then(|schema| self.columns.get(schema.column(name)?)?.as_ref());
+        let column = self.schema().and_then(|schema| schema.column(name));
+        let origin = column.and_then(|column| self.columns.get(column)?.as_ref());
         origin.into_iter().flat_map(|origin| self.inputs_of(origin))
     }
 
-    /// Whether its source puts rows, and does not only set columns.
+    /// Whether the source puts whole rows, as opposed to setting columns of stored ones.
     pub(crate) fn is_put(&self) -> bool {
         !matches!(self.target, Target::Update(..))
     }
 
-    /// Whether its map has no columns, and stores a record as it is.
+    /// Whether the map has no columns, and stores the bytes of each record as they are.
     pub fn is_plain(&self) -> bool {
         matches!(self.target, Target::Plain)
     }
 
-    /// The types of the columns that read an input as it is.
+    /// The types of the columns that take this input directly, without an expression.
     pub fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
-        let columns = self.columns.iter().zip(self.schema().map_or(&[][..], Schema::columns));
-        columns
-            .filter(|(origin, _)| matches!(origin, Some(Origin::Path(operand)) if operand.input() == Some(input.index)))
-            .map(|(_, column)| column.kind)
+        self.columns.iter().zip(self.schema_columns()).filter_map(|(origin, column)| match origin {
+            Some(Origin::Path(operand)) if operand.input() == Some(input.index) => Some(column.kind),
+            _ => None,
+        })
     }
 
-    /// Whether an expression computes with an input.
+    /// Whether an expression of a column, of the key or of `where` reads this input.
     pub fn is_operand(&self, input: &Input) -> bool {
-        let formulas =
-            self.columns.iter().flatten().chain([&self.key]).filter_map(Origin::formula).chain(&self.filter);
+        let origins = self.columns.iter().flatten().chain([&self.key]);
+        let formulas = origins.filter_map(Origin::formula).chain(&self.filter);
         formulas.flat_map(|formula| &formula.operands).any(|operand| operand.input() == Some(input.index))
     }
 
-    /// The value of an optional field that is not set, in an encoding without null: an update leaves its
-    /// column alone.
+    /// The value that a decoder reports for an optional field that is not set, in an encoding without null,
+    /// such as Protobuf. For a put, the field is null. For an update it is absent, so that its column keeps
+    /// the stored value.
     pub fn unset(&self) -> Option<Field<'static>> {
         self.is_put().then_some(Field::Scalar(Scalar::Null))
     }
 
-    /// Whether a table, a pattern or a message type must have an input: it is required, and no hive partition
-    /// can give it.
+    /// Whether a table, a pattern or a message type must have this input: it is required, and no hive
+    /// partition can supply it.
     pub fn expects(&self, input: &Input) -> bool {
         input.is_required
             && !self.nested_files.as_ref().is_some_and(|pattern| hive::may_have(pattern, &input.name))
     }
 
-    /// Whether the file at this path must have an input.
+    /// Whether the file at `path` must have this input: it is required, and is no hive partition of that
+    /// path.
     pub fn expects_in(&self, path: &str, input: &Input) -> bool {
         input.is_required && hive::partition(path, &input.name).is_none()
     }
 
-    /// Refuses the file at `path` if it lacks an input, and has one of these `names` that differs from it
-    /// only in case and that nothing reads.
+    /// Refuses the file at `path` if it seems to have the input `lacked` in another case, such as `Amount`
+    /// for `amount`. `names` are the fields of the file. One that the mapping reads under its own spelling
+    /// does not count.
     pub fn check_case<'n>(
         &self,
         path: &str,
@@ -225,10 +269,12 @@ impl Mapping {
         if hive::partition(path, &lacked.name).is_some() {
             return Ok(());
         }
+
         let is_read = |name: &str| self.inputs.iter().any(|input| input.name == name);
         let Some(name) = names.find(|name| name.eq_ignore_ascii_case(&lacked.name) && !is_read(name)) else {
             return Ok(());
         };
+
         Err(Error::invalid(format!(
             "the file has `{}` in place of `{}`",
             shown_name(name),
@@ -237,22 +283,31 @@ impl Mapping {
         .hint("rename it, or read it by the source's `columns`; `coalesce` takes either spelling"))
     }
 
-    /// Looks up each input in `owner`, such as the header of the file at `path`. Fails if it lacks one that
-    /// is expected there.
+    /// Locates each input with `find`, for example among the names in a CSV header. Returns the results in
+    /// the order of [`Mapping::inputs`], and fails if an expected input is not found.
+    ///
+    /// `owner` names the searched thing in the error, and `path` is the file that it belongs to, if any.
     pub fn resolve<T>(
         &self,
         owner: &str,
         path: Option<&str>,
         find: impl Fn(&Input) -> Option<T>,
     ) -> Result<Vec<Option<T>>> {
-        let resolve = |input: &Input| match find(input) {
-            None if path.map_or_else(|| self.expects(input), |path| self.expects_in(path, input)) => {
-                Err(Error::invalid(format!("{owner} has no field `{}`", shown_name(&input.name)))
-                    .hint("add it, or name the right field in the source's `columns` or `where`"))
-            }
-            found => Ok(found),
+        let is_expected = |input: &Input| match path {
+            Some(path) => self.expects_in(path, input),
+            None => self.expects(input),
         };
-        self.inputs.iter().map(resolve).collect()
+
+        let mut resolved = Vec::with_capacity(self.inputs.len());
+        for input in &self.inputs {
+            let found = find(input);
+            if found.is_none() && is_expected(input) {
+                return Err(Error::invalid(format!("{owner} has no field `{}`", shown_name(&input.name)))
+                    .hint("add it, or name the right field in the source's `columns` or `where`"));
+            }
+            resolved.push(found);
+        }
+        Ok(resolved)
     }
 
     fn inputs_of<'m>(&'m self, origin: &'m Origin) -> impl Iterator<Item = &'m Input> {
@@ -264,5 +319,10 @@ impl Mapping {
             Target::Plain => None,
             Target::Put(schema) | Target::Update(schema, _) => Some(schema),
         }
+    }
+
+    /// The columns of the map. A plain map has none.
+    fn schema_columns(&self) -> &[Column] {
+        self.schema().map(Schema::columns).unwrap_or_default()
     }
 }

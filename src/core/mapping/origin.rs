@@ -1,4 +1,12 @@
-//! The value of a path or an expression in one record.
+//! Evaluates the key, a column or the filter (`where`) of a source on one record.
+//!
+//! The provenance of a value ([`Origin`]) is either the path of one field, or an expression over several
+//! fields. Each path that is read is an [`Operand`]. A [`Record`] fetches the operands and evaluates the
+//! expression.
+//!
+//! An absent field reads as null, but the result must not hide that it was absent. For a record without
+//! `tip`, `coalesce(tip, 0)` gives 0: a put stores that, whereas an update must leave the stored tip alone.
+//! So each value comes with its [`Basis`], which says whether the record had the fields behind it.
 
 use std::{slice, sync::Arc};
 
@@ -11,7 +19,7 @@ use super::{
     watch::{Gaps, Presence},
 };
 
-/// The origin of the key or of a column.
+/// The provenance of the key or of a column: the part of a record that gives it its value.
 pub(super) enum Origin {
     /// A bare path, which needs no evaluation.
     Path(Operand),
@@ -22,86 +30,137 @@ pub(super) enum Origin {
 pub(super) struct Formula {
     pub(super) expr: RecordExpr,
     pub(super) operands: Vec<Operand>,
-    /// See [`RecordExpr::field_groups`].
+    /// A number for each operand. The operands of one `COALESCE` stand in for each other, and have the same
+    /// number.
     pub(super) groups: Vec<usize>,
-    /// Whether the formula gives the key or the affinity. Without one of their parts, different records would
-    /// share a row.
+    /// Whether the formula gives the key or the affinity, and so needs all its operands.
     pub(super) is_key: bool,
 }
 
-/// One path that an origin reads.
+/// One path that the key, a column or the filter reads.
 pub(super) struct Operand {
     /// The path as messages show it.
     pub(super) name: Arc<str>,
     pub(super) place: Place,
-    /// Whether the operand's expression provides for its absence.
+    /// Whether a record may lack the field. In an expression, that is the case within `COALESCE` or `IS`.
     pub(super) is_optional: bool,
-    /// Present if the operand is watched.
+    /// Counts the records that lack the field, for the source's warnings. `None` if the field is not watched.
     pub(super) gaps: Option<Arc<Gaps>>,
 }
 
 /// The place of an operand in a record.
 pub(super) enum Place {
-    /// The field at this index of [`Mapping::inputs`].
+    /// The field of the record's value at this index of [`Mapping::inputs`].
     Input(usize),
+    /// A path within a part of the record's metadata, such as `@key.id`.
     Metadata(Part, Input),
 }
 
-/// The basis that a record gives to the value of an origin. An operand is a field that the record lacks.
+/// The extent to which a value rests on fields that the record has. A variant's operand is one of the fields
+/// that it lacks.
 #[derive(Clone, Copy)]
 pub(super) enum Basis<'m> {
+    /// The value follows from the record's fields. It may be an explicit null.
     Given,
     /// The value is not null, although the record has none of the fields that were read.
     Default(&'m Operand),
+    /// The value is null because the record lacks a field.
     Absent(&'m Operand),
-    /// All its fields are [unchanged](Field::Unchanged).
+    /// The record is an update that leaves out all the fields as [unchanged](Field::Unchanged).
     Unchanged,
 }
 
-/// A record, as a mapping reads it.
+/// A record, together with the mapping that reads it.
 pub(super) struct Record<'a> {
     pub(super) mapping: &'a Mapping,
     pub(super) metadata: &'a Metadata<'a>,
     pub(super) fields: &'a dyn Fields,
     role: Role,
+    /// Limits the work of all expressions on this record together.
     steps: StepBudget,
 }
 
-/// The purpose for which a record is read.
+/// The purpose for which a record is read. It decides what an absent field means in an expression.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The row to write. Its fields are watched.
+    /// The row to write. An absent field is null, and is counted for the source's warnings.
     Written,
-    /// Any other reading of a whole row.
+    /// Any other reading of a whole row. An absent field is null.
     Whole,
-    /// A reading in which an absent field decides nothing: it may be misspelt or renamed.
+    /// A reading in which an absent field is unknown, because its name may be misspelt or have changed.
     Strict,
-    /// Only the key of a row. Absent and null fields say nothing about that row.
+    /// Only the key of a row. Both absent and null fields are unknown, because they say nothing about that
+    /// row.
     Partial,
 }
 
+// These methods examine one evaluation. `fields` has the record's field for each operand, and `read` yields
+// the indices of the operands that the evaluation has reached.
 impl Formula {
-    /// Notes the fields that an evaluation has read. Those of one `COALESCE` count as the best of them.
+    /// Notes the presence of each watched field that was read.
     fn watch(
         &self,
         fields: &[Option<Field<'_>>],
         read: impl Iterator<Item = usize> + Clone,
         value: &Value<'_>,
     ) {
-        let presence = |at: usize| Presence::of(fields[at].as_ref());
-        for at in read.clone() {
-            let Operand { gaps: Some(gaps), is_optional, .. } = &self.operands[at] else { continue };
-            if presence(at) == Presence::Value {
+        let presence = |index: usize| Presence::of(fields[index].as_ref());
+
+        for index in read.clone() {
+            let operand = &self.operands[index];
+            let Some(gaps) = &operand.gaps else { continue };
+            if presence(index) == Presence::Value {
                 gaps.note(Presence::Value);
                 continue;
             }
-            // Other fields have decided the condition, so the record may be of another kind.
+
+            // If other fields have decided a condition, the record may be of a kind that never has this one.
+            // In `amount > 100 OR type = 'login'`, a login needs no amount.
             let is_needless = matches!(value, Value::Bool(_))
                 && read.clone().any(|other| presence(other) == Presence::Value);
-            if *is_optional || !is_needless {
-                let group = read.clone().filter(|other| self.groups[*other] == self.groups[at]);
-                gaps.note(group.map(presence).fold(Presence::Absent, Presence::max));
+            if is_needless && !operand.is_optional {
+                continue;
             }
+
+            // The fields of one `COALESCE` stand in for each other, so each counts as the most present of
+            // them.
+            let group = read.clone().filter(|other| self.groups[*other] == self.groups[index]);
+            gaps.note(group.map(presence).fold(Presence::Absent, Presence::max));
+        }
+    }
+
+    /// Refuses a key that was computed although one of its required parts is absent or null. For example,
+    /// `concat(shop, '/', id)` would give all records of a shop that lack `id` the same row.
+    fn check_key_parts(&self, fields: &[Option<Field<'_>>], read: impl Iterator<Item = usize>) -> Result<()> {
+        for index in read {
+            let Operand { name, is_optional, .. } = &self.operands[index];
+            if !is_optional && fields[index].as_ref().is_none_or(Field::is_null) {
+                return Err(Error::invalid(format!(
+                    "the record has no value of `{name}`, which identifies its row"
+                ))
+                .hint("`coalesce` gives an optional part a default"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The basis of the evaluation's result, `value`.
+    fn basis(
+        &self,
+        fields: &[Option<Field<'_>>],
+        read: impl Iterator<Item = usize> + Clone,
+        value: &Value<'_>,
+    ) -> Basis<'_> {
+        let lacks_all = read.clone().all(|index| fields[index].is_none());
+        let lacked = read.filter(|index| fields[*index].is_none()).map(|index| &self.operands[index]);
+
+        // Take a required operand if one is lacking, and else an optional one.
+        match lacked.min_by_key(|operand| operand.is_optional) {
+            Some(operand) if *value == Value::Null && (lacks_all || !operand.is_optional) => {
+                Basis::Absent(operand)
+            }
+            Some(operand) if lacks_all => Basis::Default(operand),
+            _ => Basis::Given,
         }
     }
 }
@@ -127,6 +186,7 @@ impl Origin {
 }
 
 impl Operand {
+    /// Its index in [`Mapping::inputs`], or `None` if it reads metadata.
     pub(super) fn input(&self) -> Option<usize> {
         if let Place::Input(index) = self.place { Some(index) } else { None }
     }
@@ -150,7 +210,7 @@ impl<'a> Record<'a> {
         Record { role, ..self }
     }
 
-    /// Notes the state of a bare path.
+    /// Notes the presence of a field that a column reads without an expression, if that field is watched.
     #[inline]
     pub(super) fn watch(&self, operand: &Operand, presence: impl FnOnce() -> Presence) {
         if let (Some(gaps), Role::Written) = (&operand.gaps, self.role) {
@@ -158,11 +218,12 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Whether the source's `where` is true. Fails also if the record does not have enough of its row to
-    /// tell.
+    /// Whether the record passes the source's `where`. Fails if the expression does, or if its result depends
+    /// on a field that the record does not disclose.
     #[inline]
     pub(super) fn passes(&self) -> Result<bool> {
         let Some(filter) = &self.mapping.filter else { return Ok(true) };
+
         let passes = self.evaluate(filter, |field, basis| match basis {
             Basis::Unchanged => Err(undisclosed(filter)),
             _ => Ok(field == Field::Scalar(Scalar::Bool(true))),
@@ -170,14 +231,18 @@ impl<'a> Record<'a> {
         passes.map_err(|error| error.within("`where`"))
     }
 
-    /// The field of an operand; none if the record does not have it.
+    /// The field of an operand, or `None` if the record does not have it. Unless the reader `wants_bytes`,
+    /// metadata that is valid UTF-8 is returned as text.
     #[inline(always)]
     pub(super) fn get(&self, operand: &Operand, wants_bytes: bool) -> Result<Option<Field<'a>>> {
         let input = match &operand.place {
             Place::Input(index) => &self.mapping.inputs[*index],
             Place::Metadata(part, input) => return self.metadata.get(*part, input, wants_bytes),
         };
+
         match self.fields.get(input) {
+            // A directory of the file, such as `country=DE`, may supply the field. The topic is the file's
+            // path.
             Ok(None) if self.mapping.nested_files.is_some() => {
                 Ok(hive::partition(self.metadata.topic, &input.name))
             }
@@ -185,60 +250,63 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Passes the value of a formula to `take`. An absent field reads as null, and a text converts as a cell
-    /// of CSV does.
+    /// Evaluates a formula, and passes the result with its basis to `take`.
     pub(super) fn evaluate<T>(
         &self,
         formula: &'a Formula,
         take: impl FnOnce(Field<'_>, Basis<'a>) -> Result<T>,
     ) -> Result<T> {
-        let fields =
-            formula.operands.iter().map(|operand| Ok(self.get(operand, false)?.map(Field::flattened)));
-        let fields = fields.collect::<Result<Vec<_>>>()?;
-        let arguments = Vec::from_iter(fields.iter().map(|field| {
-            let value =
-                field.as_ref().map_or((self.role != Role::Strict).then_some(Scalar::Null), Field::as_scalar);
-            Argument::new(value.filter(|value| !(self.role == Role::Partial && value.is_null())))
-        }));
+        let fields = formula
+            .operands
+            .iter()
+            .map(|operand| Ok(self.get(operand, false)?.map(Field::flattened)))
+            .collect::<Result<Vec<_>>>()?;
+        let arguments: Vec<_> = fields.iter().map(|field| self.argument(field.as_ref())).collect();
+
         let Some(value) = formula.expr.eval(&arguments, &self.steps)? else {
-            let is_unchanged = fields.iter().all(|field| matches!(field, Some(Field::Unchanged)));
-            return if is_unchanged {
-                take(Field::Unchanged, Basis::Unchanged)
-            } else {
-                Err(undisclosed(formula))
-            };
-        };
-        let read = || (0..fields.len()).filter(|at| arguments[*at].is_read());
-        if self.role == Role::Written {
-            formula.watch(&fields, read(), &value);
-        }
-        let is_null = |at: &usize| fields[*at].as_ref().is_none_or(Field::is_null);
-        if formula.is_key
-            && value != Value::Null
-            && let Some(at) = read().filter(is_null).find(|at| !formula.operands[*at].is_optional)
-        {
-            let name = &formula.operands[at].name;
-            return Err(Error::invalid(format!(
-                "the record has no value of `{name}`, which identifies its row"
-            ))
-            .hint("`coalesce` gives an optional part a default"));
-        }
-        let lacks_all = read().all(|at| fields[at].is_none());
-        let lacked = read().filter(|at| fields[*at].is_none()).map(|at| &formula.operands[at]);
-        let basis = match lacked.min_by_key(|operand| operand.is_optional) {
-            Some(operand) if value == Value::Null && (lacks_all || !operand.is_optional) => {
-                Basis::Absent(operand)
+            // The result depends on an unknown field. If an update has changed none of the fields, it has not
+            // changed the result either.
+            if fields.iter().all(|field| matches!(field, Some(Field::Unchanged))) {
+                return take(Field::Unchanged, Basis::Unchanged);
             }
-            Some(operand) if lacks_all => Basis::Default(operand),
-            _ => Basis::Given,
+            return Err(undisclosed(formula));
         };
+
+        // Only the operands that the evaluation has reached matter: a record need not have the fields of a
+        // `CASE` branch that it does not take.
+        let read = (0..fields.len()).filter(|index| arguments[*index].is_read());
+        if self.role == Role::Written {
+            formula.watch(&fields, read.clone(), &value);
+        }
+        if formula.is_key && value != Value::Null {
+            formula.check_key_parts(&fields, read.clone())?;
+        }
+        let basis = formula.basis(&fields, read, &value);
+
         match value.scalar() {
+            // A text is parsed by the type of its column, like a cell of a CSV file.
             Scalar::Str(text) => take(Field::Text(text.into()), basis),
             scalar => take(Field::Scalar(scalar), basis),
         }
     }
+
+    /// The argument that an expression gets for a field. It has no value if the field is unknown, either
+    /// because it is unchanged or by the record's [`Role`].
+    fn argument<'f>(&self, field: Option<&'f Field<'_>>) -> Argument<'f> {
+        let value = match field {
+            Some(field) => field.as_scalar(),
+            None if self.role == Role::Strict => None,
+            None => Some(Scalar::Null),
+        };
+
+        if self.role == Role::Partial && matches!(value, Some(Scalar::Null)) {
+            return Argument::new(None);
+        }
+        Argument::new(value)
+    }
 }
 
+/// The error for a formula whose result depends on an unknown field.
 fn undisclosed(formula: &Formula) -> Error {
     Error::invalid(format!("`{}` needs a field that the change leaves out", shown_name(formula.expr.text())))
         .hint("let the origin send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL")

@@ -1,4 +1,7 @@
-//! The paths that a mapping reads, and the way along them into JSON.
+//! The paths by which a source names the fields of a record, such as `items[1].sku`.
+//!
+//! A decoder follows a path as far as its own format has structure, for example to a cell of a CSV record.
+//! [`Field::follow`] takes the remaining steps, into the JSON that such a value may contain.
 
 use std::{borrow::Cow, fmt};
 
@@ -15,18 +18,18 @@ use super::{Field, Step, field::whole};
 /// A field that a [`Mapping`](super::Mapping) reads.
 #[derive(Debug)]
 pub struct Input {
-    /// The field's index in [`Mapping::inputs`](super::Mapping::inputs), by which a reader can find a column
-    /// that it has looked up before.
+    /// The field's index in [`Mapping::inputs`](super::Mapping::inputs). A decoder locates each input once,
+    /// and then finds it in every record by this index.
     pub index: usize,
-    /// The field's path without quotes, such as `items[1].sku`. A field of exactly that name comes before a
-    /// nested one.
+    /// The field's path without quotes, such as `items[1].sku`. If a record has a top-level field of exactly
+    /// that name, it takes precedence over the nested one.
     pub name: String,
     /// The steps from the record to the field.
     pub path: Vec<Step>,
-    /// Whether a header, a file or a table must have it: no row can be made without it, or the source names
-    /// it.
+    /// Whether a header, a file or a table must have the field, because no row can be made without it or
+    /// because the source's spec names it.
     pub is_required: bool,
-    /// Whether an expression takes it for a number, without a cast.
+    /// Whether an expression uses the field as a number, without a cast.
     pub is_number: bool,
 }
 
@@ -43,25 +46,36 @@ impl Input {
         }
     }
 
-    /// The field of a name in a key or in headers, which are not read by index.
+    /// A top-level field of a record's key or headers. Those are found by their path, so the index is unused.
     pub fn named(name: &str) -> Self {
         Input::new(0, vec![Step::Member(name.to_owned())])
     }
 
-    /// The name of each prefix of its path, with the steps after it. The longest comes first.
+    /// All ways to split the path into the name of a top-level field and the steps within that field, from
+    /// the longest name to the shortest. For `a.b[1]`, the names are `a.b[1]`, `a.b` and `a`.
     pub fn splits(&self) -> impl Iterator<Item = (&str, &[Step])> {
-        (1..=self.path.len()).rev().scan(self.name.len(), move |end, len| {
-            *end -= self.path.get(len).map_or(0, |step| match step {
-                Step::Member(name) => ".".len() + name.len(),
-                Step::Element(number) => "[]".len() + number.ilog10() as usize + 1,
-            });
-            Some((&self.name[..*end], &self.path[len..]))
+        let mut name_len = self.name.len();
+        (1..=self.path.len()).rev().map(move |steps_in_name| {
+            let rest = &self.path[steps_in_name..];
+            if let Some(step) = rest.first() {
+                name_len -= spelled_len(step);
+            }
+            (&self.name[..name_len], rest)
         })
     }
 }
 
+/// The number of bytes that a step after the first one takes in [`Input::name`].
+fn spelled_len(step: &Step) -> usize {
+    match step {
+        Step::Member(name) => ".".len() + name.len(),
+        Step::Element(number) => "[]".len() + number.ilog10() as usize + 1,
+    }
+}
+
 impl Field<'_> {
-    /// The value at a path within this one, which may be JSON in a text. The members of null are null.
+    /// The value at `path` within this one, or `None` if there is none. Text and bytes are parsed as JSON.
+    /// Any member of a null is null, and any member of an unchanged value is unchanged.
     #[inline]
     pub fn follow(self, path: &[Step]) -> Result<Option<Self>> {
         match (&self, path) {
@@ -69,9 +83,10 @@ impl Field<'_> {
             (Field::Json(value), _) => in_value(value, path),
             (Field::Text(text), _) => in_text(text, path),
             (Field::Scalar(Scalar::Str(text)), _) => in_text(text, path),
-            (Field::Scalar(Scalar::Bytes(bytes)), _) => {
-                str::from_utf8(bytes).map_or(Ok(None), |text| in_text(text, path))
-            }
+            (Field::Scalar(Scalar::Bytes(bytes)), _) => match str::from_utf8(bytes) {
+                Ok(text) => in_text(text, path),
+                Err(_) => Ok(None),
+            },
             (Field::Scalar(Scalar::Vector(vector)), [Step::Element(number)]) => {
                 Ok(vector.iter().nth(number - 1).map(|element| Field::Scalar(Scalar::F32(element))))
             }
@@ -80,6 +95,7 @@ impl Field<'_> {
     }
 }
 
+/// Follows a path through parsed JSON. Elements are numbered from 1.
 fn in_value(value: &Value, path: &[Step]) -> Result<Option<Field<'static>>> {
     let inner = match (value, path.first()) {
         (Value::Null, _) => return Ok(Some(Field::Scalar(Scalar::Null))),
@@ -89,41 +105,53 @@ fn in_value(value: &Value, path: &[Step]) -> Result<Option<Field<'static>>> {
         (Value::Array(elements), Some(Step::Element(number))) => elements.get(number - 1),
         _ => None,
     };
-    inner.map_or(Ok(None), |inner| in_value(inner, &path[1..]))
+
+    match inner {
+        Some(inner) => in_value(inner, &path[1..]),
+        None => Ok(None),
+    }
 }
 
 /// Follows a path through JSON text. It builds no tree, which could take a hundred times the memory of the
 /// text.
 pub fn in_text(text: &str, path: &[Step]) -> Result<Option<Field<'static>>> {
     let malformed = |error: serde_json::Error| Error::invalid(format!("a field has malformed JSON: {error}"));
+
     let text = text.trim();
     match (text.as_bytes(), path) {
         (b"null", _) => Ok(Some(Field::Scalar(Scalar::Null))),
+        // The path ends at an object or an array, which stays as it is written.
         ([b'{' | b'[', ..], []) => Ok(Some(Field::Text(text.to_owned().into()))),
         ([b'{' | b'[', ..], [step, rest @ ..]) => {
-            let inner =
-                serde_json::Deserializer::from_str(text).deserialize_any(Pick(step)).map_err(malformed)?;
-            inner.map_or(Ok(None), |inner| in_text(inner.get(), rest))
+            let mut json = serde_json::Deserializer::from_str(text);
+            match json.deserialize_any(Pick(step)).map_err(malformed)? {
+                Some(inner) => in_text(inner.get(), rest),
+                None => Ok(None),
+            }
         }
+        // The path goes on into a string that itself contains JSON, such as `"{\"id\": 7}"`.
         ([b'"', b'{' | b'[', ..], [_, ..]) => {
-            in_text(&serde_json::from_str::<String>(text).map_err(malformed)?, path)
+            let embedded: String = serde_json::from_str(text).map_err(malformed)?;
+            in_text(&embedded, path)
         }
         (_, [_, ..]) => Ok(None),
-        (_, []) => Ok(Some(match serde_json::from_str::<Value>(text).map_err(malformed)? {
-            // The text has all digits.
-            float if float.is_f64() && float.as_f64().and_then(whole).is_none() => {
-                Field::Text(text.to_owned().into())
-            }
-            value => Field::Json(value),
-        })),
+        (_, []) => {
+            let value: Value = serde_json::from_str(text).map_err(malformed)?;
+
+            // Parsing may have rounded a float, whereas the text has all its digits.
+            let may_be_rounded = value.is_f64() && value.as_f64().and_then(whole).is_none();
+            let field = if may_be_rounded { Field::Text(text.to_owned().into()) } else { Field::Json(value) };
+            Ok(Some(field))
+        }
     }
 }
 
-/// A member's name: borrowed, unless it has escapes.
+/// The name of a member of a JSON object. It is borrowed from the text, unless it has escapes.
 #[derive(Deserialize)]
 pub struct Name<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
-/// Finds the text of one member or element.
+/// A visitor that returns the unparsed text of one member or element. It reads on to the end of the object or
+/// array, as serde requires, so the last of several members with one name counts.
 struct Pick<'s>(&'s Step);
 
 impl<'de> Visitor<'de> for Pick<'_> {
@@ -156,8 +184,8 @@ impl<'de> Visitor<'de> for Pick<'_> {
     }
 }
 
-/// The text of a record that begins like a JSON object, without a schema registry's prefix or a byte order
-/// mark.
+/// The JSON text of a record that begins like an object, or `None` for any other record. Strips the prefix of
+/// a schema registry (a zero byte and a 4-byte schema id), or a UTF-8 byte order mark.
 #[inline]
 pub fn json_object(record: &[u8]) -> Option<&[u8]> {
     let text = match record {

@@ -1,4 +1,16 @@
-//! From the values of a record to a put, an update or a removal.
+//! Builds the put, the update or the removal that a source's record stands for.
+//!
+//! Each column is evaluated on the record, and packed into a row. Most of the rules here concern a column
+//! that gets no value from the record, as its [`Basis`] tells:
+//!
+//! - The record lacks the field. A put stores null, or the default that an expression gives. It is refused
+//!   instead if the column cannot be null, or a model reads it. An update leaves the column alone.
+//! - The record is an upstream update that leaves out a large, unchanged value. The put then becomes a
+//!   [`Replacement`], in which that column keeps its stored value.
+//!
+//! Columns are identified by their indices in the map's schema. The *affinity* is the column that chooses a
+//! row's partition, and is part of its key. A *label* is a column whose value becomes known after the row was
+//! first written, such as `is_fraud`.
 
 use std::ops::Range;
 
@@ -10,22 +22,25 @@ use embergrid_types::{Error, Key, KeyKind, Result, shown_name};
 
 use super::{
     Decoded, Field, Fields, Mapping, Metadata, Stream, Target, hive,
-    origin::{Basis, Operand, Origin, Record, Role},
+    origin::{Basis, Formula, Operand, Origin, Record, Role},
     time_hint::with_time_hint,
     watch::{Presence, naming_hint},
 };
 use crate::partition::{RecordOp, Replacement, ReplacementKind};
 
 impl Mapping {
-    /// The put or the update, as the source says, that a record stands for; none if `where` drops it. It has
-    /// passed all checks of a client's write.
+    /// The put or the update, as the source's `write` says, that a record stands for. `None` if `where` drops
+    /// the record. The result has passed all the checks that a client's write would.
     pub fn write(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Result<Option<Decoded>> {
         let record = Record::new(self, metadata, fields).with_role(Role::Written);
-        record.passes()?.then(|| record.write()).transpose()
+        if !record.passes()? {
+            return Ok(None);
+        }
+        record.write().map(Some)
     }
 
-    /// As [`Mapping::write`]; the value in a plain map is `bytes`, the record itself. A dropped upsert still
-    /// concerns its row.
+    /// Like [`Mapping::write`], for a record that is not part of a change of a table. A plain map, which has
+    /// no columns, stores `bytes`, the record itself.
     pub fn write_record(
         &self,
         metadata: &Metadata<'_>,
@@ -34,27 +49,40 @@ impl Mapping {
     ) -> Result<Option<Decoded>> {
         let record = Record::new(self, metadata, fields).with_role(Role::Written);
         if !record.passes()? {
+            // An upsert supersedes the previous record of its key, whose row the map may have.
             return match self.stream {
                 Stream::Upserts if self.puts_events => self.labels_of_dropped(metadata, fields),
                 Stream::Upserts => Ok(self.superseded(metadata, fields)),
                 _ => Ok(None),
             };
         }
-        if self.is_plain() { record.plain(bytes) } else { record.write() }.map(Some)
+
+        let written = if self.is_plain() { record.plain(bytes) } else { record.write() };
+        written.map(Some)
     }
 
-    /// The record's key and its value of the column `time`, whatever `where` says; none if either is invalid.
-    pub fn sort_key(&self, time: usize, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<SortKey> {
+    /// The event time and the key of a record, whatever `where` says. `None` if either is invalid.
+    pub fn sort_key(
+        &self,
+        time_column: usize,
+        metadata: &Metadata<'_>,
+        fields: &dyn Fields,
+    ) -> Option<SortKey> {
         let record = Record::new(self, metadata, fields);
         let schema = self.schema()?;
+
+        // Convert only the affinity and the time, by packing them into a row.
         let mut builder = Builder::new(schema);
-        for at in schema.affinity().into_iter().chain([time]) {
-            record.set(&mut builder, at, self.columns.get(at)?.as_ref()?).ok()?;
+        for index in schema.affinity().into_iter().chain([time_column]) {
+            let origin = self.columns.get(index)?.as_ref()?;
+            record.set(&mut builder, index, origin).ok()?;
         }
         let row = builder.finish_partial().ok()?;
         let row = RowRef::trusted(schema, &row).ok()?;
-        let Scalar::Timestamp(time) = row.value(time) else { return None };
-        Some(SortKey { time_us: time.as_micros(), key: with_affinity(record.key().ok()?, row).ok()? })
+
+        let Scalar::Timestamp(time) = row.value(time_column) else { return None };
+        let key = with_affinity(record.key().ok()?, row).ok()?;
+        Some(SortKey { time_us: time.as_micros(), key })
     }
 
     /// The removal of the record's row, whatever `where` says. Only the key and the affinity are read.
@@ -72,15 +100,17 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// The removal of the record's row.
     pub(super) fn removal(&self) -> Result<Decoded> {
         let mut key = self.key()?;
         if let Some(schema) = self.mapping.schema()
-            && let Some(at) = schema.affinity()
-            && let Some(origin) = &self.mapping.columns[at]
+            && let Some(affinity) = schema.affinity()
+            && let Some(origin) = &self.mapping.columns[affinity]
         {
             let mut builder = Builder::new(schema);
-            self.set(&mut builder, at, origin)?;
-            key = with_affinity(key, RowRef::trusted(schema, &builder.finish_partial()?)?)?;
+            self.set(&mut builder, affinity, origin)?;
+            let row = builder.finish_partial()?;
+            key = with_affinity(key, RowRef::trusted(schema, &row)?)?;
         }
         Ok(self.decoded(key, RecordOp::Remove))
     }
@@ -89,42 +119,45 @@ impl<'a> Record<'a> {
         Decoded { changed_at: self.metadata.time, ..Decoded::new(key, op) }
     }
 
-    /// A replacement of only the labels of a stored row; none if the record has no label, or no valid key.
-    /// Its other columns are not read, because they need not be valid outside of `where`.
+    /// For a record that `where` drops, the write that replaces only the labels of its stored row. `None` if
+    /// the record has no label, or no valid key.
     pub(super) fn labels(&self) -> Result<Option<Decoded>> {
         let mapping = self.mapping;
-        let (Some(schema), Ok(removal)) = (mapping.schema(), self.removal()) else { return Ok(None) };
+        let Some(schema) = mapping.schema() else { return Ok(None) };
+        let Ok(removal) = self.removal() else { return Ok(None) };
 
         let mut builder = Builder::new(schema);
         let mut unchanged = Vec::new();
         let mut has_label = false;
-        for (at, origin) in self.origins() {
-            if !mapping.labels.contains(&at) {
-                unchanged.push(at as u16);
+        for (index, origin) in self.origins() {
+            // The other columns are not even read, because they need not be valid outside of `where`.
+            if !mapping.labels.contains(&index) {
+                unchanged.push(index as u16);
                 continue;
             }
-            let is_stated = match self.set(&mut builder, at, origin)? {
+
+            let is_stated = match self.set(&mut builder, index, origin)? {
                 Basis::Given => true,
                 Basis::Unchanged => false,
-                Basis::Default(lacked) | Basis::Absent(lacked) => {
-                    mapping.delete_label == Some(at) || self.is_in_document(lacked)
-                }
+                Basis::Default(lacked) | Basis::Absent(lacked) => self.is_stated_by_absence(index, lacked),
             };
             if is_stated {
                 has_label = true;
             } else {
-                unchanged.push(at as u16);
+                unchanged.push(index as u16);
             }
         }
         if !has_label {
             return Ok(None);
         }
 
+        // A refresh never creates a row. The removal only contributes the key and the time of the change.
         let row = builder.finish_partial()?.into();
         let labels = Replacement { row, unchanged, kind: ReplacementKind::Refresh, ..Replacement::default() };
         Ok(Some(Decoded { op: RecordOp::Replace(Box::new(labels)), is_filtered: true, ..removal }))
     }
 
+    /// The put of a record's bytes into a plain map.
     fn plain(&self, bytes: &[u8]) -> Result<Decoded> {
         if bytes.len() > MAX_ROW_BYTES {
             return Err(Error::invalid(format!(
@@ -132,146 +165,172 @@ impl<'a> Record<'a> {
                 bytes.len()
             )));
         }
+
         let op = RecordOp::Put(bytes.to_vec().into());
         Ok(Decoded::new(self.key()?, op))
     }
 
-    /// A row with unchanged columns can only replace a stored one.
+    /// The write of a whole row.
     fn put(&self, schema: &Schema) -> Result<Decoded> {
         let key = self.key()?;
+
         let mut builder = Builder::new(schema);
         let mut absent = Vec::new();
         let mut unchanged = Vec::new();
-        for (at, origin) in self.origins() {
-            match self.set(&mut builder, at, origin)? {
+        for (index, origin) in self.origins() {
+            match self.set(&mut builder, index, origin)? {
                 Basis::Given => {}
-                Basis::Unchanged => unchanged.push(at as u16),
+                Basis::Unchanged => unchanged.push(index as u16),
                 basis @ (Basis::Default(lacked) | Basis::Absent(lacked)) => {
-                    self.check_lack(schema, at, basis)?;
-                    if self.is_reported_absent(at, lacked) {
-                        absent.push(at as u16);
+                    self.check_lack(schema, index, basis)?;
+                    if self.is_reported_absent(index, lacked) {
+                        absent.push(index as u16);
                     }
                 }
             }
         }
+
+        // The row may be partial, because unchanged columns are null even if they are not nullable.
         let row = builder.finish_partial()?;
         let values = RowRef::trusted(schema, &row)?;
         let key = with_affinity(key, values)?;
         let has_time_in_1970 = self.has_time_in_1970(values);
-        let op = match unchanged.is_empty() {
-            true => RecordOp::Put(row.into()),
-            false => {
-                RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
-            }
+
+        // A row with unchanged columns can only replace a stored one, which has their values.
+        let op = if unchanged.is_empty() {
+            RecordOp::Put(row.into())
+        } else {
+            RecordOp::Replace(Box::new(Replacement { row: row.into(), unchanged, ..Default::default() }))
         };
         Ok(Decoded { absent, has_time_in_1970, ..self.decoded(key, op) })
     }
 
-    /// Refuses a put that lacks the field of a column that cannot be null, or that a model reads. For a
-    /// model, only a default that the expression states can stand in.
-    fn check_lack(&self, schema: &Schema, at: usize, basis: Basis<'_>) -> Result<()> {
-        let column = &schema.columns()[at];
-        let inputs = &self.mapping.model_inputs;
+    /// Refuses a put that lacks a field of the column at `index`, if that column cannot be null or a model
+    /// reads it.
+    fn check_lack(&self, schema: &Schema, index: usize, basis: Basis<'_>) -> Result<()> {
+        let column = &schema.columns()[index];
+        let model_inputs = &self.mapping.model_inputs;
+
+        // Run the check that a client's put without this column would fail, to get the same error.
         let (checked, lacked) = match basis {
-            Basis::Absent(lacked) if !column.nullable => (Builder::new(schema).set(at, Scalar::Null), lacked),
+            Basis::Absent(lacked) if !column.nullable => {
+                (Builder::new(schema).set(index, Scalar::Null), lacked)
+            }
+            // A model takes only a default that the expression states, as `coalesce(x, 0)` does. It does not
+            // take the 0 that `CASE WHEN x > 0 THEN 1 ELSE 0 END` happens to give without `x`.
             Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. })
-                if inputs.contains(&at) =>
+                if model_inputs.contains(&index) =>
             {
-                (require_inputs(schema, inputs, |input, _| input != at), lacked)
+                (require_inputs(schema, model_inputs, |input, _| input != index), lacked)
             }
             _ => return Ok(()),
         };
-        let formula = self.mapping.columns[at].as_ref().and_then(Origin::formula);
-        if formula.is_none() && *lacked.name == *column.name {
+
+        // That error names only the column, which is enough if the column reads the field of its own name.
+        let formula = self.mapping.columns[index].as_ref().and_then(Origin::formula);
+        let reads_own_name = formula.is_none() && *lacked.name == *column.name;
+        if checked.is_ok() || reads_own_name {
             return checked;
         }
-        checked.map_err(|_| {
-            let reader =
-                formula.map(|formula| format!(", which `{}` reads", shown_name(formula.expr.text())));
-            Error::invalid(format!(
-                "the column `{}` is missing: the record has no `{}`{}",
-                column.name,
-                lacked.name,
-                reader.unwrap_or_default()
-            ))
-            .hint(
-                naming_hint(&lacked.name)
-                    .unwrap_or("check the source's `columns`; `coalesce` gives a field a default"),
-            )
-        })
+
+        let reader = match formula {
+            Some(formula) => format!(", which `{}` reads", shown_name(formula.expr.text())),
+            None => String::new(),
+        };
+        let message =
+            format!("the column `{}` is missing: the record has no `{}`{}", column.name, lacked.name, reader);
+        let hint = naming_hint(&lacked.name)
+            .unwrap_or("check the source's `columns`; `coalesce` gives a field a default");
+        Err(Error::invalid(message).hint(hint))
     }
 
+    /// The update that sets the columns whose fields the record has.
     fn update(&self, schema: &Schema, patcher: &Patcher) -> Result<Decoded> {
         let key = self.key()?;
+
         let mut builder = Builder::new(patcher.schema());
         let mut assigned = Vec::new();
-        for (at, origin) in self.origins() {
-            match self.set(&mut builder, at, origin)? {
-                Basis::Given => assigned.push(at),
-                Basis::Default(_) if schema.affinity() == Some(at) => assigned.push(at),
-                Basis::Default(_) => builder.set(at, Scalar::Null)?,
+        for (index, origin) in self.origins() {
+            match self.set(&mut builder, index, origin)? {
+                Basis::Given => assigned.push(index),
+                // The affinity is not stored by an update, but finds the row, so it takes its default.
+                Basis::Default(_) if schema.affinity() == Some(index) => assigned.push(index),
+                // Any other default, such as that of `coalesce(tip, 0)`, must not replace the stored value.
+                Basis::Default(_) => builder.set(index, Scalar::Null)?,
                 Basis::Absent(_) | Basis::Unchanged => {}
             }
         }
+
         let (key, patch) = patcher.patch(key, &assigned, builder.finish()?)?;
         require_affinity(schema, &key)
             .map_err(|error| error.hint("an update needs the key and the affinity"))?;
+
         let has_time_in_1970 = self.has_time_in_1970(RowRef::trusted(schema, &patch.values)?);
         Ok(Decoded { has_time_in_1970, ..self.decoded(key, RecordOp::Update(Box::new(patch))) })
     }
 
+    /// The index and the provenance of each column that the source writes.
     fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {
-        self.mapping.columns.iter().enumerate().filter_map(|(at, origin)| Some((at, origin.as_ref()?)))
+        self.mapping.columns.iter().enumerate().filter_map(|(index, origin)| Some((index, origin.as_ref()?)))
     }
 
-    /// Whether the partition has to know that the column `at` is null only because the record lacks a field.
-    fn is_reported_absent(&self, at: usize, lacked: &Operand) -> bool {
-        let mapping = self.mapping;
-
-        // Every record of a row says that the row is not deleted, whether it has a field for that or not.
-        if mapping.delete_label == Some(at) || self.is_in_document(lacked) {
+    /// Whether the partition has to know that the record lacks a field of the column at `index`. It may then
+    /// keep the stored value, where an explicit null would clear it.
+    fn is_reported_absent(&self, index: usize, lacked: &Operand) -> bool {
+        if self.is_stated_by_absence(index, lacked) {
             return false;
         }
-        mapping.is_expected[at] || (self.is_of_table() && mapping.labels.contains(&at))
+
+        let mapping = self.mapping;
+        mapping.is_expected[index] || (self.is_of_table() && mapping.labels.contains(&index))
     }
 
+    /// Whether the record determines the column at `index` although it lacks the field `lacked`.
+    fn is_stated_by_absence(&self, index: usize, lacked: &Operand) -> bool {
+        // The `delete_label` turns true when a row is deleted upstream. Every record of a row says that the
+        // row is not deleted, whether it has a field for that or not.
+        self.mapping.delete_label == Some(index) || self.is_in_document(lacked)
+    }
+
+    /// Whether the record is a row of an upstream table.
     fn is_of_table(&self) -> bool {
         matches!(self.mapping.stream, Stream::Table | Stream::Changes)
     }
 
-    /// Whether a field lies within a table's column. The table then has the value, and its absence means
-    /// null.
+    /// Whether a field lies within a column of the upstream table, as `details.reason` does in a JSON column.
+    /// The record has the whole document, so a member that is absent from it means null.
     fn is_in_document(&self, operand: &Operand) -> bool {
         self.is_of_table() && operand.input().is_some_and(|index| self.mapping.inputs[index].path.len() > 1)
     }
 
-    /// A unit that is too fine moves present times into January 1970. Zero is a common placeholder.
+    /// Whether an expression has computed a time in January 1970. That happens to present times if it assumes
+    /// too fine a unit, for example by reading seconds as milliseconds.
     fn has_time_in_1970(&self, row: RowRef<'_>) -> bool {
+        /// In milliseconds. Zero is left out, because it is a common placeholder.
         const JANUARY_1970: Range<i64> = 1..31 * 86_400_000;
-        let is_early =
-            |at: &usize| matches!(row.value(*at), Scalar::Timestamp(time) if JANUARY_1970.contains(&time.0));
-        self.mapping.computed_times.iter().any(is_early)
+
+        self.mapping.computed_times.iter().any(|&index| match row.value(index) {
+            Scalar::Timestamp(time) => JANUARY_1970.contains(&time.0),
+            _ => false,
+        })
     }
 
     /// The key, without its affinity.
     pub(super) fn key(&self) -> Result<Key> {
         let Mapping { key, key_name, key_kind, .. } = self.mapping;
-        let missing = |lacked: &Operand| {
-            Error::invalid(format!("the key is missing: the record has no `{}`", lacked.name)).hint(format!(
-                "name the key's field in the source, as in `columns = {{ {key_name} = \"@id\" }}`"
-            ))
-        };
         match key {
             Origin::Path(operand) => {
-                let field =
-                    self.get(operand, *key_kind == Some(KeyKind::Bytes))?.ok_or_else(|| missing(operand))?;
+                let wants_bytes = *key_kind == Some(KeyKind::Bytes);
+                let Some(field) = self.get(operand, wants_bytes)? else {
+                    return Err(missing_key(key_name, operand));
+                };
                 field
                     .into_key(*key_kind)
                     .map_err(|error| error.within(format_args!("field `{}`", operand.name)))
             }
             Origin::Formula(formula) => {
                 let key = self.evaluate(formula, |field, basis| match basis {
-                    Basis::Absent(lacked) => Err(missing(lacked)),
+                    Basis::Absent(lacked) => Err(missing_key(key_name, lacked)),
                     _ => field.into_key(*key_kind),
                 });
                 key.map_err(|error| error.within(format_args!("`columns.{key_name}`")))
@@ -279,46 +338,71 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Sets the column `at`, unless its value is absent or unchanged.
+    /// Sets the column at `index` from the record, unless its value is absent or unchanged.
     #[inline]
-    fn set(&self, builder: &mut Builder<'_>, at: usize, origin: &'a Origin) -> Result<Basis<'a>> {
-        let column = &builder.schema().columns()[at];
-        match origin {
-            Origin::Path(operand) => match self.get(operand, column.kind == Kind::Bytes)? {
-                Some(Field::Unchanged) => Ok(Basis::Unchanged),
-                Some(field) => {
-                    self.watch(operand, || Presence::of(Some(&field)));
-                    if let Err(error) = field.set(builder, at) {
-                        let day = hive::date(self.metadata.topic, &operand.name, &field)
-                            .filter(|_| column.kind == Kind::Timestamp);
-                        let day = day.ok_or_else(|| with_time_hint(error, column, &operand.name, &field))?;
-                        builder.set(at, Scalar::Timestamp(day))?;
-                    }
-                    Ok(Basis::Given)
-                }
-                None => {
-                    let cells =
-                        operand.input().and_then(|index| self.fields.elements(&self.mapping.inputs[index]));
-                    self.watch(operand, || if cells.is_some() { Presence::Value } else { Presence::Absent });
-                    match cells {
-                        Some(cells) => set_elements(builder, at, cells).map(|()| Basis::Given),
-                        None => Ok(Basis::Absent(operand)),
+    fn set(&self, builder: &mut Builder<'_>, index: usize, origin: &'a Origin) -> Result<Basis<'a>> {
+        let operand = match origin {
+            Origin::Path(operand) => operand,
+            Origin::Formula(formula) => return self.set_from_formula(builder, index, formula),
+        };
+
+        let column = &builder.schema().columns()[index];
+        match self.get(operand, column.kind == Kind::Bytes)? {
+            Some(Field::Unchanged) => Ok(Basis::Unchanged),
+            Some(field) => {
+                self.watch(operand, || Presence::of(Some(&field)));
+                if let Err(error) = field.set(builder, index) {
+                    // A bare date is accepted as a time only from a hive partition of the file's path, such
+                    // as `day=2024-05-01`.
+                    match hive::date(self.metadata.topic, &operand.name, &field) {
+                        Some(day) if column.kind == Kind::Timestamp => {
+                            builder.set(index, Scalar::Timestamp(day))?
+                        }
+                        _ => return Err(with_time_hint(error, column, &operand.name, &field)),
                     }
                 }
-            },
-            Origin::Formula(formula) => {
-                let text = formula.expr.text();
-                let basis = self.evaluate(formula, |field, basis| match basis {
-                    Basis::Absent(_) | Basis::Unchanged => Ok(basis),
-                    Basis::Given | Basis::Default(_) => {
-                        field.set(builder, at).map(|()| basis).map_err(|error| {
-                            with_time_hint(error, column, text, &field)
-                                .within(format_args!("the result of `{}`", shown_name(text)))
-                        })
-                    }
-                });
-                basis.map_err(|error| error.within(format_args!("`columns.{}`", column.name)))
+                Ok(Basis::Given)
+            }
+            None => {
+                // A CSV record may spread the vector `v` over the cells `v_0`, `v_1` and so on.
+                let cells =
+                    operand.input().and_then(|input| self.fields.elements(&self.mapping.inputs[input]));
+                let Some(cells) = cells else {
+                    self.watch(operand, || Presence::Absent);
+                    return Ok(Basis::Absent(operand));
+                };
+
+                self.watch(operand, || Presence::Value);
+                set_elements(builder, index, cells)?;
+                Ok(Basis::Given)
             }
         }
     }
+
+    /// Like [`Record::set`], for a column that an expression computes.
+    fn set_from_formula(
+        &self,
+        builder: &mut Builder<'_>,
+        index: usize,
+        formula: &'a Formula,
+    ) -> Result<Basis<'a>> {
+        let column = &builder.schema().columns()[index];
+        let text = formula.expr.text();
+
+        let basis = self.evaluate(formula, |field, basis| {
+            let has_value = matches!(basis, Basis::Given | Basis::Default(_));
+            if has_value && let Err(error) = field.set(builder, index) {
+                let error = with_time_hint(error, column, text, &field);
+                return Err(error.within(format_args!("the result of `{}`", shown_name(text))));
+            }
+            Ok(basis)
+        });
+        basis.map_err(|error| error.within(format_args!("`columns.{}`", column.name)))
+    }
+}
+
+/// The error for a record that lacks a field of the key.
+fn missing_key(key_name: &str, lacked: &Operand) -> Error {
+    Error::invalid(format!("the key is missing: the record has no `{}`", lacked.name))
+        .hint(format!("name the key's field in the source, as in `columns = {{ {key_name} = \"@id\" }}`"))
 }

@@ -1,5 +1,10 @@
-//! Access paths: the partitions and rows that can satisfy a condition. The condition is still evaluated on
-//! each of them.
+//! Access paths: the partitions and rows that a query has to read, given its `WHERE` condition.
+//!
+//! A condition such as `id = 7` or `card IN ('a', 'b')` spares a scan of the whole map. A path only narrows
+//! the candidates, and the condition is still evaluated on each of them.
+//!
+//! A key may have an *affinity*, which then chooses its partition, so that all rows of an *entity* such as a
+//! card are stored together. A map may name the column that holds the affinity, and may keep an index by it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,24 +36,27 @@ impl Access {
     /// Chooses the narrowest path. It finds `=` and `IN` with constants of the column's own type, under `AND`
     /// and `OR`.
     pub fn choose(map: &Map, condition: Option<&Predicate>, partition_count: u16) -> Access {
-        let place = |keys: Vec<Key>| {
-            let mut placed = Keys::new();
-            for key in keys {
-                placed.entry(partition_of(&key, partition_count)).or_default().insert(key);
-            }
-            placed
-        };
         let Some(condition) = condition else { return Access::Scan };
-        let Some((schema, column)) = map.schema().and_then(|schema| Some((schema, schema.affinity()?)))
-        else {
-            return keys(map, condition, None).map(place).map_or(Access::Scan, Access::BareKeys);
-        };
-        let Some(entities) = entities(condition, column, schema.columns()[column].kind) else {
-            return Access::Scan;
-        };
-        match entities.as_slice() {
-            [entity] if let Some(keys) = keys(map, condition, entity.affinity()) => Access::Rows(place(keys)),
-            _ => Access::Entities(place(entities)),
+
+        // In a map with an affinity column, a key alone does not tell the partition of its row. So `id = 7`
+        // helps only together with `card = 'x'`.
+        if let Some(schema) = map.schema()
+            && let Some(column) = schema.affinity()
+        {
+            let Some(entities) = required_entities(condition, column, schema.columns()[column].kind) else {
+                return Access::Scan;
+            };
+            if let [entity] = entities.as_slice()
+                && let Some(keys) = required_keys(map, condition, entity.affinity())
+            {
+                return Access::Rows(by_partition(keys, partition_count));
+            }
+            return Access::Entities(by_partition(entities, partition_count));
+        }
+
+        match required_keys(map, condition, None) {
+            Some(keys) => Access::BareKeys(by_partition(keys, partition_count)),
+            None => Access::Scan,
         }
     }
 
@@ -57,7 +65,7 @@ impl Access {
         !matches!(self, Access::Scan)
     }
 
-    /// Whether it finds the rows of `map` by their keys or by its index.
+    /// Whether the path is a point read: it finds the rows of `map` by their keys or by the map's index.
     pub fn is_lookup(&self, map: &Map) -> bool {
         match self {
             Access::Scan => false,
@@ -74,25 +82,41 @@ impl Access {
         }
     }
 
-    /// The candidate rows of one partition, each once. `None` if a scan or the index gives more than about
-    /// `max_rows`.
+    /// The candidate rows of one partition, each once. Returns `None` if a scan or the index gives more than
+    /// about `max_rows`.
     pub fn read(&self, partition: PartitionId, table: &TableReader, max_rows: usize) -> Option<Vec<Record>> {
-        let here = |keys| Keys::get(keys, &partition).into_iter().flatten();
-        let find = |keys| here(keys).filter_map(|key| table.find(key.packed())).collect();
+        let find_rows = |keys: &Keys| -> Vec<Record> {
+            keys_in(keys, partition).filter_map(|key| table.find(key.packed())).collect()
+        };
         match self {
-            Access::Rows(keys) => Some(find(keys)),
-            Access::BareKeys(keys) if !table.has_affinities() => Some(find(keys)),
+            Access::Rows(keys) => Some(find_rows(keys)),
+            Access::BareKeys(keys) if !table.has_affinities() => Some(find_rows(keys)),
             Access::Entities(keys) if let Some(index) = table.index() => {
-                index.rows_of(here(keys).filter_map(Key::affinity), max_rows)
+                index.rows_of(keys_in(keys, partition).filter_map(Key::affinity), max_rows)
             }
-            _ => (table.row_count() <= max_rows).then(|| table.rows()),
+            // All other cases scan the partition.
+            _ if table.row_count() > max_rows => None,
+            _ => Some(table.rows()),
         }
     }
 }
 
-/// The keys that a condition requires, with this affinity.
-fn keys(map: &Map, condition: &Predicate, affinity: Option<&[u8]>) -> Option<Vec<Key>> {
-    let key = |value: &Value<'_>| {
+fn by_partition(keys: Vec<Key>, partition_count: u16) -> Keys {
+    let mut placed = Keys::new();
+    for key in keys {
+        placed.entry(partition_of(&key, partition_count)).or_default().insert(key);
+    }
+    placed
+}
+
+fn keys_in(keys: &Keys, partition: PartitionId) -> impl Iterator<Item = &Key> {
+    keys.get(&partition).into_iter().flatten()
+}
+
+/// The keys, with this affinity, of which a row must have one to satisfy the condition. Returns `None` if the
+/// condition does not list them as constants of the key's type.
+fn required_keys(map: &Map, condition: &Predicate, affinity: Option<&[u8]>) -> Option<Vec<Key>> {
+    let to_key = |value: &Value<'_>| {
         let payload = match (map.key_kind?, value) {
             (KeyKind::I64, Value::Int(number)) => KeyRef::I64(*number),
             (KeyKind::Str, Value::Str(text)) => KeyRef::Str(text),
@@ -101,15 +125,17 @@ fn keys(map: &Map, condition: &Predicate, affinity: Option<&[u8]>) -> Option<Vec
         };
         Key::new(payload, affinity).ok()
     };
-    condition.key_values()?.into_iter().map(key).collect()
+    condition.key_values()?.into_iter().map(to_key).collect()
 }
 
-/// The entities that a condition requires.
-fn entities(condition: &Predicate, column: usize, kind: Kind) -> Option<Vec<Key>> {
-    let entity = |value: &Value<'_>| match (kind, value) {
+/// The entities of which a row must have one in its affinity `column` to satisfy the condition. Returns
+/// `None` if the condition does not list them as constants of the column's type.
+fn required_entities(condition: &Predicate, column: usize, kind: Kind) -> Option<Vec<Key>> {
+    let to_entity = |value: &Value<'_>| match (kind, value) {
         (Kind::Str, Value::Str(text)) => Key::of_entity(text.as_bytes()).ok(),
+        // The affinity of an integer is its decimal text.
         (Kind::I32 | Kind::I64, Value::Int(number)) => Key::of_entity(number.to_string().as_bytes()).ok(),
         _ => None,
     };
-    condition.column_values(column)?.into_iter().map(entity).collect()
+    condition.column_values(column)?.into_iter().map(to_entity).collect()
 }

@@ -1,4 +1,11 @@
-//! The mergeable state of one aggregate in one group.
+//! The state of one aggregate, such as `sum(amount)`, in one group of a query.
+//!
+//! Each primary [adds](Accumulator::add) the values of its rows to accumulators of its own. The node that
+//! coordinates the query [merges](Accumulator::merge) them, and then [finishes](Accumulator::finish) each
+//! into a value. So every state is mergeable, can be sent between nodes, and reports its memory, which the
+//! query has to reserve.
+//!
+//! A single value is kept as a *tuple*: in the encoding of result rows, with its type.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -16,40 +23,41 @@ use super::{
     sum::{FloatSum, IntSum},
 };
 
-/// The memory of a distinct value beside its bytes: its share of a tree node, and the allocator's rounding.
+/// The memory of a distinct value beyond its bytes: its share of a tree node, and the allocator's rounding.
 const DISTINCT_BYTES: usize = 64;
 /// The memory of the first node of a set.
 const ROOT_BYTES: usize = 320;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Accumulator {
+    /// `count`.
     Count(i64),
-    /// The values of an aggregate with `DISTINCT`, whose function is applied at the end.
+    /// The values of an aggregate with `DISTINCT`. The same value may occur on several nodes, so the function
+    /// is applied only at the end.
     Distinct(Distinct),
-    Ints {
-        sum: IntSum,
-        count: u64,
-    },
-    Floats {
-        sum: FloatSum,
-        count: u64,
-    },
-    /// `best` is a tuple of one value, or empty.
-    Extreme {
-        best: Vec<u8>,
-        is_max: bool,
-    },
+    /// `sum` or `avg` of integers.
+    Ints { sum: IntSum, count: u64 },
+    /// `sum` or `avg` of floats.
+    Floats { sum: FloatSum, count: u64 },
+    /// `min` or `max`. `best` is a tuple of one value, or empty before the first.
+    Extreme { best: Vec<u8>, is_max: bool },
+    /// The variance, and so the standard deviation.
     Moments(Moments),
+    /// `approx_quantile`.
     Sketch(Quantiles),
+    /// `median` and the other exact quantiles.
     Ordinals(Ordinals),
+    /// The first value in some order, as for `arg_min`.
     First(First),
+    /// `string_agg`.
     Texts(Texts),
 }
 
-/// A set of tuples of one value.
+/// A set of values, each as a tuple.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Distinct {
     values: BTreeSet<Vec<u8>>,
+    /// An estimate of the memory of the values.
     bytes: usize,
 }
 
@@ -66,15 +74,18 @@ impl Distinct {
         if aggregate.function == AggregateFunction::Count {
             return Ok(Accumulator::Count(self.values.len() as i64));
         }
+
         let mut accumulator = Accumulator::of_function(aggregate);
-        let mut key = Vec::new();
-        for value in self.values {
-            let value = decoded(&value)?;
-            key.clear();
+        let mut sort_key = Vec::new();
+        for encoded in self.values {
+            let value = decode(&encoded)?;
+
+            // With `DISTINCT`, an aggregate can be ordered only by its own value, so that gives the sort key.
+            sort_key.clear();
             if let Some((_, direction)) = aggregate.order.first() {
-                push_key(&mut key, value.into(), *direction);
+                push_key(&mut sort_key, value.into(), *direction);
             }
-            accumulator.add(value, &key)?;
+            accumulator.add(value, &sort_key)?;
         }
         Ok(accumulator)
     }
@@ -89,6 +100,7 @@ impl Accumulator {
         }
     }
 
+    /// The empty state of the aggregate's function, regardless of `DISTINCT`.
     fn of_function(aggregate: &Aggregate) -> Self {
         match aggregate.function {
             AggregateFunction::Count => Accumulator::Count(0),
@@ -106,7 +118,7 @@ impl Accumulator {
         }
     }
 
-    /// The steps that [`add`](Self::add) takes.
+    /// The cost of one call of [`add`](Self::add), in the steps of a `StepBudget`.
     pub(super) fn steps(&self) -> u64 {
         match self {
             Accumulator::Distinct(_) | Accumulator::Texts(_) => 200,
@@ -115,13 +127,14 @@ impl Accumulator {
         }
     }
 
-    /// Adds a value, which is not NaN. `key` is its place in the order of the aggregate, if that has one.
+    /// Adds a value, which is not NaN. Nulls are skipped. `sort_key` is the value's place in the order of the
+    /// aggregate, if that has one.
     #[inline]
-    pub(super) fn add(&mut self, value: Scalar<'_>, key: &[u8]) -> Result<()> {
+    pub(super) fn add(&mut self, value: Scalar<'_>, sort_key: &[u8]) -> Result<()> {
         match (self, value) {
             (_, Scalar::Null) => {}
             (Accumulator::Count(count), _) => *count += 1,
-            (Accumulator::Distinct(set), _) => set.insert(encoded(value)),
+            (Accumulator::Distinct(set), _) => set.insert(encode(value)),
             (Accumulator::Ints { sum, count }, Scalar::I64(term)) => {
                 sum.add(term);
                 *count += 1;
@@ -133,24 +146,27 @@ impl Accumulator {
             (Accumulator::Extreme { best, is_max }, _) => {
                 let better = if *is_max { Ordering::Greater } else { Ordering::Less };
                 if best.is_empty() || compare(value, best)? == better {
-                    *best = encoded(value);
+                    *best = encode(value);
                 }
             }
             (Accumulator::Moments(moments), _) => moments.add(value.as_f64().ok_or_else(mismatch)?),
             (Accumulator::Sketch(sketch), _) => sketch.add(value.as_f64().ok_or_else(mismatch)?),
             (Accumulator::Ordinals(ordinals), _) => ordinals.add(value).ok_or_else(mismatch)?,
-            (Accumulator::First(first), _) => first.add(key, || encoded(value)),
-            (Accumulator::Texts(texts), Scalar::Str(text)) => texts.add(key, text)?,
+            (Accumulator::First(first), _) => first.add(sort_key, || encode(value)),
+            (Accumulator::Texts(texts), Scalar::Str(text)) => texts.add(sort_key, text)?,
             _ => return Err(mismatch()),
         }
         Ok(())
     }
 
+    /// Adds the state of the same aggregate for other rows.
     pub(super) fn merge(&mut self, other: Accumulator) -> Result<()> {
         match (self, other) {
             (Accumulator::Count(count), Accumulator::Count(more)) => *count += more,
             (Accumulator::Distinct(set), Accumulator::Distinct(more)) => {
-                more.values.into_iter().for_each(|value| set.insert(value));
+                for value in more.values {
+                    set.insert(value);
+                }
             }
             (Accumulator::Ints { sum, count }, Accumulator::Ints { sum: other, count: more }) => {
                 sum.merge(other);
@@ -161,7 +177,7 @@ impl Accumulator {
                 *count += more;
             }
             (this @ Accumulator::Extreme { .. }, Accumulator::Extreme { best, .. }) => {
-                this.add(decoded(&best)?, &[])?
+                this.add(decode(&best)?, &[])?
             }
             (Accumulator::Moments(moments), Accumulator::Moments(more)) => moments.merge(more),
             (Accumulator::Sketch(sketch), Accumulator::Sketch(more)) => sketch.merge(more),
@@ -179,19 +195,22 @@ impl Accumulator {
         use AggregateFunction::{ApproxQuantile, Avg, Join, Percentile, Variance};
         let float = |number: Option<f64>| number.map_or(Scalar::Null, Scalar::F64);
         let mut push = |value: Scalar<'_>| tuple::push(out, value);
+
         match (self, &aggregate.function) {
             (Accumulator::Distinct(set), _) => set.accumulate(aggregate)?.finish(aggregate, out)?,
             (Accumulator::Count(count), _) => push(Scalar::I64(count)),
+            // In SQL, the sum of no values is null, and not 0.
             (Accumulator::Ints { count: 0, .. } | Accumulator::Floats { count: 0, .. }, _) => {
                 push(Scalar::Null)
             }
             (Accumulator::Ints { sum, count }, Avg) => push(Scalar::F64(sum.total() as f64 / count as f64)),
             (Accumulator::Floats { sum, count }, Avg) => push(Scalar::F64(sum.total() / count as f64)),
             (Accumulator::Ints { sum, .. }, _) => {
-                push(Scalar::I64(sum.total().try_into().map_err(|_| overflow(aggregate))?))
+                let total = i64::try_from(sum.total()).map_err(|_| overflow(aggregate))?;
+                push(Scalar::I64(total))
             }
             (Accumulator::Floats { sum, .. }, _) => push(Scalar::F64(sum.total())),
-            (Accumulator::Extreme { best, .. }, _) => push(decoded(&best)?),
+            (Accumulator::Extreme { best, .. }, _) => push(decode(&best)?),
             (Accumulator::Moments(moments), Variance { is_sample }) => {
                 push(float(moments.variance(*is_sample)))
             }
@@ -201,7 +220,7 @@ impl Accumulator {
             (Accumulator::Ordinals(ordinals), Percentile(percentile)) => {
                 push(ordinals.finish(*percentile, aggregate.argument.kind()))
             }
-            (Accumulator::First(first), _) => push(decoded(first.value())?),
+            (Accumulator::First(first), _) => push(decode(first.value())?),
             (Accumulator::Texts(texts), Join(separator)) => {
                 let joined = texts.join(separator)?;
                 push(joined.as_deref().map_or(Scalar::Null, Scalar::Str));
@@ -211,7 +230,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Its memory on the heap.
+    /// Its memory on the heap, in bytes.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         match self {
@@ -229,23 +248,28 @@ impl Accumulator {
     }
 }
 
-fn encoded(value: Scalar<'_>) -> Vec<u8> {
+/// Encodes a value as a tuple.
+fn encode(value: Scalar<'_>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(16);
     tuple::push(&mut bytes, value);
     bytes
 }
 
-fn decoded(mut bytes: &[u8]) -> Result<Scalar<'_>> {
+/// Decodes a tuple of one value. An empty tuple gives null.
+fn decode(mut bytes: &[u8]) -> Result<Scalar<'_>> {
     if bytes.is_empty() { Ok(Scalar::Null) } else { tuple::take(&mut bytes) }
 }
 
-/// Compares a value with an encoded one. A text is not decoded: checking a long one for each row would be
-/// unbounded work.
+/// Compares a value with an encoded one of the same type.
 fn compare(value: Scalar<'_>, other: &[u8]) -> Result<Ordering> {
+    // A text is compared as bytes, without decoding it. Decoding checks its UTF-8, and if the maximum so far
+    // is a long text, that would be unbounded work for every row.
     if let Scalar::Str(text) = value {
-        return Ok(text.as_bytes().cmp(other.get(tuple::VARIABLE_HEAD_BYTES..).ok_or_else(mismatch)?));
+        let other_text = other.get(tuple::VARIABLE_HEAD_BYTES..).ok_or_else(mismatch)?;
+        return Ok(text.as_bytes().cmp(other_text));
     }
-    Ok(match (value, decoded(other)?) {
+
+    Ok(match (value, decode(other)?) {
         (Scalar::Bool(a), Scalar::Bool(b)) => a.cmp(&b),
         (Scalar::I64(a), Scalar::I64(b)) => a.cmp(&b),
         (Scalar::F64(a), Scalar::F64(b)) => a.total_cmp(&b),

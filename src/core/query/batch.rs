@@ -1,11 +1,12 @@
-//! Consecutive rows of a result.
+//! Consecutive rows of a query's result, encoded as they are sent between nodes and to the client.
 
 use bytes::{Bytes, BytesMut};
 use embergrid_base::row::{Column, Kind, Scalar, tuple};
 use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
 
-/// Rows as [tuples](tuple), one after another.
+/// Rows as [tuples](tuple), one after another. Nothing separates the rows, so a reader must know the number
+/// of columns.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Batch {
     rows: u64,
@@ -13,7 +14,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// A whole result whose columns are texts.
+    /// Makes a whole result, its columns and its rows, from texts. `None` stands for null.
     pub(super) fn of_texts<'a, const N: usize>(
         names: [&str; N],
         rows: impl Iterator<Item = [Option<&'a str>; N]>,
@@ -21,10 +22,14 @@ impl Batch {
         let mut batch = Batch::default();
         for texts in rows {
             let mut row = Vec::new();
-            texts.into_iter().for_each(|text| tuple::push(&mut row, text.map_or(Scalar::Null, Scalar::Str)));
+            for text in texts {
+                tuple::push(&mut row, text.map_or(Scalar::Null, Scalar::Str));
+            }
             batch.push(&row);
         }
-        (names.map(|name| Column::new(name, Kind::Str).nullable()).into(), batch)
+
+        let columns = names.map(|name| Column::new(name, Kind::Str).nullable());
+        (columns.into(), batch)
     }
 
     /// The number of rows.
@@ -51,9 +56,14 @@ impl Batch {
         if rows >= self.rows {
             return Ok(std::mem::take(self));
         }
+
+        // Values differ in length, so the end of those rows is found by reading them.
         let mut rest = &self.values[..];
-        (0..rows * columns as u64).try_for_each(|_| tuple::take(&mut rest).map(drop))?;
+        for _ in 0..rows * columns as u64 {
+            tuple::take(&mut rest)?;
+        }
         let length = self.values.len() - rest.len();
+
         self.rows -= rows;
         Ok(Batch { rows, values: self.values.split_to(length) })
     }

@@ -1,4 +1,9 @@
-//! Keyset pagination over one partition, for queries and jobs (protocol rules 83 and 84).
+//! Keyset pagination over one partition, for queries and jobs.
+//!
+//! A scan reads a partition in pages, and the primary may change between two of them. The order of a hash
+//! table differs between replicas, so the rows are sorted into an order that depends on nothing but their
+//! keys. The last key of a page is then a valid position on every replica, and a row that exists throughout
+//! is read exactly once (protocol rules 83 and 84).
 
 use std::vec;
 
@@ -7,27 +12,30 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::store::Record;
 
-/// Rows in scan order: by an unseeded hash of the key, then by key. The order depends on nothing but the
-/// keys, so the last key is a position on every replica. With the hash first, sorting does not touch the
-/// rows.
+/// Rows in scan order: by an unseeded hash of the key, then by key. With the hash first, sorting does not
+/// have to touch the rows.
 #[derive(Debug)]
 pub struct ScanCursor {
+    /// The remaining rows, each with the hash of its key.
     rows: vec::IntoIter<(u64, Record)>,
     bytes: usize,
 }
 
 impl ScanCursor {
-    /// Sorts the rows that follow `after`, whose row need not exist any more.
+    /// Sorts the rows that follow the key `after` in scan order. The row of that key need not exist any more.
     pub fn new(rows: Vec<Record>, after: Option<&Key>) -> Self {
         let mut rows: Vec<_> = rows.into_iter().map(|row| (xxh3_64(row.key()), row)).collect();
         if let Some(after) = after.map(Self::rank) {
             rows.retain(|(hash, row)| (*hash, row.key()) > after);
         }
-        // Two passes, because a comparison of numbers alone has no branch.
+
+        // Sorting by the hash alone is faster than by hash and key, because comparing numbers needs no
+        // branch. A second pass orders the rare rows with equal hashes.
         rows.sort_unstable_by_key(|(hash, _)| *hash);
-        for collisions in rows.chunk_by_mut(|a, b| a.0 == b.0) {
-            collisions.sort_unstable_by(|a, b| a.1.key().cmp(b.1.key()));
+        for collisions in rows.chunk_by_mut(|(a, _), (b, _)| a == b) {
+            collisions.sort_unstable_by(|(_, a), (_, b)| a.key().cmp(b.key()));
         }
+
         ScanCursor { bytes: rows.capacity() * size_of::<(u64, Record)>(), rows: rows.into_iter() }
     }
 
@@ -41,7 +49,7 @@ impl ScanCursor {
         self.rows.len()
     }
 
-    /// Its memory, without the rows.
+    /// Its memory in bytes, without the contents of the rows.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

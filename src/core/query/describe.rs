@@ -1,4 +1,5 @@
-//! `SHOW TABLES` and `DESCRIBE`: the catalog as results.
+//! `SHOW TABLES` and `DESCRIBE`: statements that are answered from the catalog, in the form of a query's
+//! result.
 
 use embergrid_base::row::{Column, Kind};
 use embergrid_catalog::Map;
@@ -15,22 +16,23 @@ pub fn show_tables(mut names: Vec<&str>) -> (Vec<Column>, Batch) {
 /// gives.
 pub fn describe(map: &Map) -> (Vec<Column>, Batch) {
     let key = Column::new(map.key_name.as_deref().unwrap_or("__key"), Kind::of_key(map.key_kind));
+
+    // A plain map has no schema. Queries see its value as the column `this`.
     let this = [Column::new("this", Kind::Bytes)];
-    let others = map
-        .schema()
-        .map_or(&this[..], |schema| schema.columns())
-        .iter()
-        .filter(|column| !column.is_internal());
-    let columns =
-        [(&key, Some("PRI"))].into_iter().chain(others.map(|it| (it, it.is_affinity.then_some("AFFINITY"))));
-    let columns = Vec::from_iter(columns.map(|(column, role)| (column, column.kind.to_string(), role)));
-    let rows = columns.iter().map(|(column, kind, role)| {
-        [
-            Some(column.name.as_str()),
-            Some(kind.as_str()),
-            Some(if column.nullable { "YES" } else { "NO" }),
-            *role,
-        ]
+    let value_columns = match map.schema() {
+        Some(schema) => schema.columns(),
+        None => &this[..],
+    };
+
+    // Each column with the name of its type, and its role in the key.
+    let mut described = vec![(&key, key.kind.to_string(), Some("PRI"))];
+    for column in value_columns.iter().filter(|column| !column.is_internal()) {
+        described.push((column, column.kind.to_string(), column.is_affinity.then_some("AFFINITY")));
+    }
+
+    let rows = described.iter().map(|(column, kind, role)| {
+        let nullable = if column.nullable { "YES" } else { "NO" };
+        [Some(column.name.as_str()), Some(kind.as_str()), Some(nullable), *role]
     });
     Batch::of_texts(["column_name", "column_type", "null", "key"], rows)
 }

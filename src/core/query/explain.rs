@@ -1,4 +1,4 @@
-//! `EXPLAIN`: the steps of a query, as a result.
+//! `EXPLAIN`: lists the steps of a query in the order of their execution, without running it.
 
 use embergrid_base::row::Column;
 use embergrid_catalog::Map;
@@ -6,37 +6,51 @@ use embergrid_definitions::expr::{Direction, Expr};
 
 use super::{Access, Batch, Plan};
 
-/// Describes a query: a row for each step, with the text columns `step` and `detail`. `map` is none without
-/// `FROM`.
+/// Describes a query as a result with a row for each step, and the text columns `step` and `detail`. `map` is
+/// `None` for a query without `FROM`.
 pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Column>, Batch) {
     let select = plan.select();
-    let mut steps = vec![match map {
+    let first_step = match map {
         Some(map) => {
-            read_step(&Access::choose(map, select.filter.as_ref(), partition_count), map, partition_count)
+            let access = Access::choose(map, select.filter.as_ref(), partition_count);
+            read_step(&access, map, partition_count)
         }
         None => ("values", "one row".to_owned()),
-    }];
-    steps.extend(select.filter.iter().map(|filter| ("filter", filter.text().to_owned())));
-    steps.extend(
-        plan.predictors().map(|it| ("predict", format!("{}@{}", it.version.name, it.version.version))),
-    );
+    };
+
+    let mut steps = vec![first_step];
+    if let Some(filter) = &select.filter {
+        steps.push(("filter", filter.text().to_owned()));
+    }
+    for predictor in plan.predictors() {
+        steps.push(("predict", format!("{}@{}", predictor.version.name, predictor.version.version)));
+    }
     if let Some(grouping) = &select.grouping {
         let keys: Vec<_> = grouping.keys.iter().map(Expr::text).collect();
         steps.push(("group", if keys.is_empty() { "all rows".to_owned() } else { keys.join(", ") }));
-        steps.extend(grouping.having.iter().map(|having| ("having", having.text().to_owned())));
+        if let Some(having) = &grouping.having {
+            steps.push(("having", having.text().to_owned()));
+        }
     }
-    steps.extend(select.has_distinct_groups.then(|| ("distinct", "all columns".to_owned())));
+    if select.has_distinct_groups {
+        steps.push(("distinct", "all columns".to_owned()));
+    }
     if !select.order.is_empty() {
-        steps.push(("sort", select.order.iter().map(sort_term).collect::<Vec<_>>().join(", ")));
+        let terms: Vec<_> = select.order.iter().map(sort_term).collect();
+        steps.push(("sort", terms.join(", ")));
     }
-    steps.extend((select.offset > 0).then(|| ("offset", select.offset.to_string())));
-    steps.extend(select.limit.map(|rows| ("limit", rows.to_string())));
-    Batch::of_texts(
-        ["step", "detail"],
-        steps.iter().map(|(step, detail)| [Some(*step), Some(detail.as_str())]),
-    )
+    if select.offset > 0 {
+        steps.push(("offset", select.offset.to_string()));
+    }
+    if let Some(limit) = select.limit {
+        steps.push(("limit", limit.to_string()));
+    }
+
+    let rows = steps.iter().map(|(step, detail)| [Some(*step), Some(detail.as_str())]);
+    Batch::of_texts(["step", "detail"], rows)
 }
 
+/// The name and the detail of the step that reads the rows.
 fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str, String) {
     let partitions = format!("{} of {partition_count} partitions", access.partitions(partition_count).len());
     match access {
@@ -50,6 +64,7 @@ fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str,
     }
 }
 
+/// One term of `ORDER BY`, as SQL.
 fn sort_term((expr, direction): &(Expr, Direction)) -> String {
     let order = if direction.is_descending { " DESC" } else { "" };
     format!("{}{order}{}", expr.text(), if direction.nulls_first { " NULLS FIRST" } else { "" })

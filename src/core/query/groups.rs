@@ -1,4 +1,10 @@
-//! Groups by the tuples of their keys: hash aggregation on the primaries, and a tree for the merge.
+//! `GROUP BY`, in two phases.
+//!
+//! Each primary aggregates a page of its rows in a hash table, [`PartialGroups`]. The node that coordinates
+//! the query adds these up in a tree, [`MergedGroups`]. A group is identified by its *key*: the values of the
+//! `GROUP BY` expressions, encoded as a tuple so that they can be hashed and compared as bytes.
+//!
+//! Both keep an estimate of their memory up to date, because the query has to reserve it.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -11,12 +17,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{accumulator::Accumulator, sorter::push_key, values::with_normalized};
 
-/// The memory of a group beside its key and accumulators: its share of a table or tree, and the allocator's
+/// The memory of a group beyond its key and accumulators: its share of a table or tree, and the allocator's
 /// rounding.
 const GROUP_BYTES: usize = 112;
-/// The steps to find a row's group.
+/// The cost of finding a row's group, in the steps of a `StepBudget`.
 const LOOKUP_STEPS: u64 = 40;
 
+/// One group, with an accumulator for each aggregate of the query.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Group {
     key: Vec<u8>,
@@ -28,12 +35,14 @@ impl Group {
         Group { key, accumulators: grouping.aggregates.iter().map(Accumulator::new).collect() }
     }
 
+    /// An estimate of its memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let accumulators = self.accumulators.iter().map(|one| size_of::<Accumulator>() + one.bytes());
-        GROUP_BYTES + self.key.len() + accumulators.sum::<usize>()
+        let accumulators: usize =
+            self.accumulators.iter().map(|accumulator| size_of::<Accumulator>() + accumulator.bytes()).sum();
+        GROUP_BYTES + self.key.len() + accumulators
     }
 
-    /// The tuple of its keys, then of its aggregates.
+    /// Returns a tuple with the values of the group's key, and then those of its aggregates.
     pub(super) fn finish(self, grouping: &Grouping) -> Result<Vec<u8>> {
         let mut values = self.key;
         for (accumulator, aggregate) in self.accumulators.into_iter().zip(&grouping.aggregates) {
@@ -43,15 +52,17 @@ impl Group {
     }
 }
 
-/// The groups of some rows. Once it has been sent to another node it can only be merged.
+/// The groups of some rows. The index is not serialized, so once they have been sent to another node they can
+/// only be merged.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct PartialGroups {
     groups: Vec<Group>,
     bytes: usize,
-    /// Positions in `groups`.
+    /// The positions in `groups`, by the hash of the group's key.
     #[serde(skip)]
     index: HashTable<usize>,
-    /// Scratch space for the keys of the current row.
+    /// Scratch space for the current row: first for the key of its group, then for the sort keys of its
+    /// aggregates.
     #[serde(skip)]
     key: Vec<u8>,
 }
@@ -61,67 +72,82 @@ impl PartialGroups {
         self.bytes
     }
 
+    /// Adds a row to its group.
     pub(super) fn add(&mut self, grouping: &Grouping, row: &Source<'_>) -> Result<()> {
         self.key.clear();
-        for key in &grouping.keys {
-            with_normalized(key, row, |value| tuple::push(&mut self.key, value))?;
+        for expr in &grouping.keys {
+            with_normalized(expr, row, |value| tuple::push(&mut self.key, value))?;
         }
         row.steps().spend(LOOKUP_STEPS);
-        let at = self.find_or_insert(grouping);
-        for (accumulator, aggregate) in self.groups[at].accumulators.iter_mut().zip(&grouping.aggregates) {
-            let before = accumulator.bytes();
-            with_normalized(&aggregate.argument, row, |value| match aggregate.order.is_empty() {
-                true => accumulator.add(value, &[]),
-                false => add_in_order(accumulator, aggregate, value, row, &mut self.key),
+        let position = self.find_or_insert(grouping);
+
+        let accumulators = &mut self.groups[position].accumulators;
+        for (accumulator, aggregate) in accumulators.iter_mut().zip(&grouping.aggregates) {
+            let bytes_before = accumulator.bytes();
+
+            // Both the evaluation of the argument and the accumulator can fail.
+            with_normalized(&aggregate.argument, row, |value| {
+                if aggregate.order.is_empty() {
+                    accumulator.add(value, &[])
+                } else {
+                    add_in_order(accumulator, aggregate, value, row, &mut self.key)
+                }
             })??;
+
             row.steps().spend(accumulator.steps());
-            self.bytes = self.bytes + accumulator.bytes() - before;
+            self.bytes = self.bytes + accumulator.bytes() - bytes_before;
         }
         Ok(())
     }
 
+    /// The position of the group whose key is in `self.key`, which is created if it is new.
     fn find_or_insert(&mut self, grouping: &Grouping) -> usize {
         let hash = xxh3_64(&self.key);
-        if let Some(at) = self.index.find(hash, |at| self.groups[*at].key == self.key) {
-            return *at;
+        if let Some(position) = self.index.find(hash, |position| self.groups[*position].key == self.key) {
+            return *position;
         }
-        let at = self.groups.len();
+
+        let position = self.groups.len();
         let group = Group::new(self.key.clone(), grouping);
         self.bytes += group.bytes();
         self.groups.push(group);
-        self.index.insert_unique(hash, at, |at| xxh3_64(&self.groups[*at].key));
-        at
+        self.index.insert_unique(hash, position, |other| xxh3_64(&self.groups[*other].key));
+        position
     }
 }
 
-/// Adds a value with its sort key, which is evaluated only if the value counts. `key` is scratch space.
+/// Adds a value to an aggregate that has an order, such as `string_agg(x, ', ' ORDER BY y)`. The sort key is
+/// evaluated only if the value is not null. `sort_key` is scratch space.
 #[inline(never)]
 fn add_in_order(
     accumulator: &mut Accumulator,
     aggregate: &Aggregate,
     value: Scalar<'_>,
     row: &Source<'_>,
-    key: &mut Vec<u8>,
+    sort_key: &mut Vec<u8>,
 ) -> Result<()> {
     if value == Scalar::Null {
         return Ok(());
     }
+
     let mut has_null = false;
-    key.clear();
+    sort_key.clear();
     for (term, direction) in &aggregate.order {
         with_normalized(term, row, |part| {
             has_null |= part == Scalar::Null;
-            push_key(key, part.into(), *direction);
+            push_key(sort_key, part.into(), *direction);
         })?;
     }
+
+    // `arg_min(x, y)` and `arg_max(x, y)` consider only the rows that have both values.
     if has_null && aggregate.function == AggregateFunction::First {
-        Ok(())
-    } else {
-        accumulator.add(value, key)
+        return Ok(());
     }
+    accumulator.add(value, sort_key)
 }
 
-/// The groups of a whole query. A tree grows and shrinks by small steps, where a hash table would double.
+/// The groups of a whole query, by key. The memory of a tree grows and shrinks in small steps, where that of
+/// a hash table would double.
 #[derive(Debug, Default)]
 pub(super) struct MergedGroups {
     groups: BTreeMap<Vec<u8>, Vec<Accumulator>>,
@@ -133,6 +159,8 @@ impl MergedGroups {
         if !grouping.keys.is_empty() {
             return MergedGroups::default();
         }
+
+        // Without `GROUP BY` there is exactly one group, even of no rows: `count(*)` of an empty map is 0.
         let total = Group::new(Vec::new(), grouping);
         MergedGroups { bytes: total.bytes(), groups: [(total.key, total.accumulators)].into() }
     }
@@ -155,9 +183,9 @@ impl MergedGroups {
                 }
                 Entry::Occupied(entry) => {
                     for (accumulator, more) in entry.into_mut().iter_mut().zip(group.accumulators) {
-                        let before = accumulator.bytes();
+                        let bytes_before = accumulator.bytes();
                         accumulator.merge(more)?;
-                        self.bytes = self.bytes + accumulator.bytes() - before;
+                        self.bytes = self.bytes + accumulator.bytes() - bytes_before;
                     }
                 }
             }
@@ -165,8 +193,10 @@ impl MergedGroups {
         Ok(())
     }
 
+    /// Removes one group.
     pub(super) fn pop(&mut self) -> Option<Group> {
-        let group = self.groups.pop_first().map(|(key, accumulators)| Group { key, accumulators })?;
+        let (key, accumulators) = self.groups.pop_first()?;
+        let group = Group { key, accumulators };
         self.bytes -= group.bytes();
         Some(group)
     }

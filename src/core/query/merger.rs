@@ -1,4 +1,9 @@
-//! The second phase of a query, on the node that was asked: partial results in, the result out.
+//! The second phase of a query, on the node that the client has asked: combines the partial results of the
+//! primaries into the result.
+//!
+//! The rows of a query without groups and order are passed on as they arrive. Sorted rows and groups are held
+//! until the last partial result is in. The groups are then finished, filtered by `HAVING` and moved to the
+//! sorter, from which the result is drained.
 
 use std::sync::Arc;
 
@@ -15,21 +20,21 @@ pub struct Merger {
     plan: Arc<Plan>,
     groups: MergedGroups,
     sorted: Sorter,
+    /// The number of rows up to the end of `LIMIT` that have not arrived yet, including those that `OFFSET`
+    /// skips.
     rows_wanted: u64,
-    /// The rest of `OFFSET`.
+    /// The number of rows that `OFFSET` has yet to skip.
     rows_to_skip: u64,
 }
 
 impl Merger {
     /// A merger that has seen no rows.
     pub fn new(plan: Arc<Plan>) -> Self {
-        Merger {
-            groups: plan.select().grouping.as_ref().map(MergedGroups::new).unwrap_or_default(),
-            sorted: Sorter::default(),
-            rows_wanted: plan.select().rows_needed().unwrap_or(u64::MAX),
-            rows_to_skip: plan.select().offset,
-            plan,
-        }
+        let select = plan.select();
+        let groups = select.grouping.as_ref().map(MergedGroups::new).unwrap_or_default();
+        let rows_wanted = select.rows_needed().unwrap_or(u64::MAX);
+        let rows_to_skip = select.offset;
+        Merger { plan, groups, sorted: Sorter::default(), rows_wanted, rows_to_skip }
     }
 
     /// The result of a `SELECT` without `FROM`: one row at most.
@@ -61,53 +66,72 @@ impl Merger {
     /// Takes a partial result, and returns the rows that need not wait for the others.
     ///
     /// # Errors
-    /// `internal` if it is of another plan.
-    pub fn merge(&mut self, Partial { mut rows, sorted, groups }: Partial) -> Result<Batch> {
+    /// `internal` if the partial result is of another plan.
+    pub fn merge(&mut self, partial: Partial) -> Result<Batch> {
+        let Partial { mut rows, sorted, groups } = partial;
         self.groups.merge(groups)?;
         self.sorted.merge(sorted, self.plan.select().rows_needed());
+
+        // Drop the rows beyond `LIMIT`, and then those before `OFFSET`.
         let columns = self.plan.select().outputs.len();
-        let mut rows = rows.split_to(self.rows_wanted, columns)?;
-        self.rows_wanted -= rows.rows();
-        self.rows_to_skip -= rows.split_to(self.rows_to_skip, columns)?.rows();
-        Ok(rows)
+        let mut wanted = rows.split_to(self.rows_wanted, columns)?;
+        self.rows_wanted -= wanted.rows();
+        let skipped = wanted.split_to(self.rows_to_skip, columns)?;
+        self.rows_to_skip -= skipped.rows();
+        Ok(wanted)
     }
 
-    /// Returns the next rows, of about `max_bytes`. While groups are still being finished, a turn at a time,
-    /// or rows are skipped, there are none.
+    /// Returns the next rows, of about `max_bytes`.
+    ///
+    /// A call does a bounded amount of work, so the batch may be empty although more rows follow. That
+    /// happens while groups are still being finished, and while `OFFSET` skips rows.
     ///
     /// # Errors
     /// `invalid` if a sum overflows, a joined text is too long, or an expression on a group fails.
     pub fn drain(&mut self, max_bytes: usize) -> Result<Batch> {
+        // No row can be returned before all groups are in the sorter, since any of them may come first.
         self.finish_groups()?;
+        if !self.groups.is_empty() {
+            return Ok(Batch::default());
+        }
+
         let mut batch = Batch::default();
         let mut bytes = 0;
-        while self.groups.is_empty()
-            && bytes < max_bytes
+        while bytes < max_bytes
             && let Some(row) = self.sorted.pop()
         {
             bytes += row.len();
-            match self.rows_to_skip.checked_sub(1) {
-                Some(rest) => self.rows_to_skip = rest,
-                None => batch.push(&row),
+            if self.rows_to_skip > 0 {
+                self.rows_to_skip -= 1;
+            } else {
+                batch.push(&row);
             }
         }
         Ok(batch)
     }
 
-    /// Moves groups to the sorter for one turn. Without `ORDER BY` all rows tie there.
+    /// Finishes groups and moves them to the sorter, for one time slice. Without `ORDER BY` they go there
+    /// too, and all tie.
     fn finish_groups(&mut self) -> Result<()> {
         let select = self.plan.select();
-        let turn = StepBudget::new(TURN_STEPS);
         let Some(grouping) = &select.grouping else { return Ok(()) };
+
+        let turn = StepBudget::new(TURN_STEPS);
         while !turn.is_exhausted()
             && let Some(group) = self.groups.pop()
         {
+            // The work of finishing a group grows with its size, as for the values of a median.
             turn.spend(group.bytes() as u64);
             let finished = group.finish(grouping)?;
             let values = tuple::values(&finished)?;
+
             let steps = StepBudget::for_row();
             let source = Source::group(&values, &steps);
-            if grouping.having.as_ref().map_or(Ok(true), |having| having.matches(&source))? {
+            let is_selected = match &grouping.having {
+                Some(having) => having.matches(&source)?,
+                None => true,
+            };
+            if is_selected {
                 self.sorted.add(select, &source)?;
             }
             turn.spend(steps.spent());

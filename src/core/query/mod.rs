@@ -4,10 +4,14 @@
 //! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another
 //!    primary.
 //! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows,
-//!    or groups. With `predict`, the caller scores the rows that pass the filter by each [`Predictor`], and
-//!    adds them as [`Candidate`]s.
-//! 4. On the node that was asked, the [`Merger`] combines the partial results, and returns the result in
-//!    [`Batch`]es.
+//!    or groups. If the query calls `predict`, the caller scores the rows that pass the filter with each
+//!    [`Predictor`], and adds them as [`Candidate`]s.
+//! 4. On the coordinator, the node that the client has asked, the [`Merger`] combines the partial results,
+//!    and returns the result in [`Batch`]es.
+//!
+//! Two terms recur. A *tuple* is a sequence of values, encoded one after another with their types. A *step*
+//! is the unit in which work is charged to a `StepBudget`, which bounds the time for one row and for one page
+//! of a scan.
 
 mod access;
 mod accumulator;

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The state of a variance or a standard deviation in a query.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Moments {
     count: u64,
@@ -22,20 +23,28 @@ impl Moments {
     pub(super) fn merge(&mut self, other: Moments) {
         if self.count == 0 {
             *self = other;
-        } else if other.count > 0 {
-            let distance = other.mean - self.mean;
-            let count = self.count + other.count;
-            let share = other.count as f64 / count as f64;
-            self.squares += other.squares + distance * distance * self.count as f64 * share;
-            self.mean += distance * share;
-            self.count = count;
+            return;
         }
+        if other.count == 0 {
+            return;
+        }
+
+        let distance = other.mean - self.mean;
+        let count = self.count + other.count;
+        let other_share = other.count as f64 / count as f64;
+        self.squares += other.squares + distance * distance * self.count as f64 * other_share;
+        self.mean += distance * other_share;
+        self.count = count;
     }
 
-    /// The variance; `None` without values, or for a sample of one. An infinite value makes it NaN.
+    /// The variance of a sample or of a population. Returns `None` without values, or for a sample of one. An
+    /// infinite value makes it NaN.
     pub(super) fn variance(self, is_sample: bool) -> Option<f64> {
-        let freedom = self.count.saturating_sub(is_sample.into());
-        (freedom > 0).then(|| self.squares / freedom as f64)
+        let degrees_of_freedom = if is_sample { self.count.saturating_sub(1) } else { self.count };
+        if degrees_of_freedom == 0 {
+            return None;
+        }
+        Some(self.squares / degrees_of_freedom as f64)
     }
 }
 

@@ -1,4 +1,14 @@
-//! The first phase of a query, on the primaries: rows in, a partial result out.
+//! The first phase of a query, on the primaries: turns a page of stored rows into a partial result.
+//!
+//! For most queries, the caller passes each row to [`Plan::add`]. That tests the `WHERE` condition, and then
+//! projects the row, sorts it or adds it to its group.
+//!
+//! A query that calls `predict` for each row needs more calls, because models run in batches and outside this
+//! module. The caller collects the rows that [match](Plan::matches), runs each [`Predictor`] on them, and
+//! passes the rows with their predictions to [`Plan::add_candidate`].
+//!
+//! An *attachment* is a value that expressions read although it is no column of the row: a prediction, or the
+//! model version that has scored the row (`__model.BINDING`).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -17,32 +27,38 @@ use crate::{
     store::Record,
 };
 
-/// The steps to read a row, beside those of the expressions.
+/// The steps that are charged to a [`StepBudget`] for reading a row, in addition to those of the expressions.
 const READ_STEPS: u64 = 50;
 
 /// A query, compiled for one schema of its map.
 #[derive(Clone, Debug)]
 pub struct Plan {
     select: Arc<Select>,
-    /// None for a plain map.
+    /// The schema that reads the rows, or `None` for a plain map, whose values are bytes.
     schema: Option<Arc<Schema>>,
-    /// The source of each of the attachments.
+    /// One for each of the attachments of `select`, in the same order.
     attachments: Vec<Attacher>,
     /// The features of its predictions that are neither columns nor constants.
     computed_features: Vec<Expr>,
 }
 
+/// The means to get the value of one attachment for a row.
 #[derive(Clone, Debug)]
 enum Attacher {
+    /// The model and version that have scored the row under this binding.
     ModelVersion(Arc<Compiled>),
+    /// The result of a call of `predict`.
     Prediction(Predictor),
 }
 
-/// The result of a query for some of the rows. A plan fills one of the parts.
+/// The result of a query for some of the rows. A plan fills only one of the three parts.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Partial {
+    /// The rows of a query that neither groups nor sorts.
     pub(super) rows: Batch,
+    /// The rows of a query that sorts, but does not group.
     pub(super) sorted: Sorter,
+    /// The groups of a query that groups.
     pub(super) groups: PartialGroups,
 }
 
@@ -67,17 +83,21 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Pairs rows with their scores, of which `scores` has a list for each predictor.
+    /// Pairs rows with their predictions. `scores` has a list for each predictor, with a result for each row.
     ///
     /// # Errors
-    /// That of the first row that a model cannot take, with its key.
+    /// The error of the first row that a model cannot take, with the row's key.
     pub fn all(records: &[Record], scores: Vec<Vec<Result<Scores>>>) -> Result<VecDeque<Candidate>> {
-        let new = |record: &Record| Candidate { record: record.clone(), predictions: Vec::new() };
-        let mut candidates = VecDeque::from_iter(records.iter().map(new));
-        for scores in scores {
-            for (candidate, scores) in candidates.iter_mut().zip(scores) {
+        let mut candidates: VecDeque<Candidate> = records
+            .iter()
+            .map(|record| Candidate { record: record.clone(), predictions: Vec::new() })
+            .collect();
+
+        for predictor_results in scores {
+            for (candidate, result) in candidates.iter_mut().zip(predictor_results) {
                 let key = KeyRef::from_packed(candidate.record.key())?;
-                candidate.predictions.push(Predictor::value(&scores.map_err(|error| in_row(key, error))?));
+                let row_scores = result.map_err(|error| in_row(key, error))?;
+                candidate.predictions.push(Predictor::value(&row_scores));
             }
         }
         Ok(candidates)
@@ -87,34 +107,42 @@ impl Candidate {
 impl Plan {
     /// Compiles a `SELECT` for the present schema of its map.
     ///
+    /// A call of `predict` that reads no column is a constant of the query. If its value is not among the
+    /// `arguments` yet, this returns [`Staged::Needs`]. The caller then runs that predictor, adds its value,
+    /// and compiles again.
+    ///
     /// # Errors
     /// Those of [`Select::compile`], and `invalid` if a feature does not fit its model.
     pub fn compile(
         parsed: &ParsedSelect,
         context: &Context<'_>,
-        Arguments { now, began_under, parameters, predicted }: &Arguments,
+        arguments: &Arguments,
     ) -> Result<Staged<Plan, Predictor>> {
+        let Arguments { now, began_under, parameters, predicted } = arguments;
         let scope = context.map.map_or(Scope::plain(None), Map::scope).with_now(Some(*now));
         let statement = SelectContext { began_under: *began_under, models: context, predicted };
-        let staged = Select::compile(parsed, &scope.with_parameters(parameters), &statement)?;
-        let schema = context.map.and_then(Map::schema);
-        let select = match staged {
+        let select = match Select::compile(parsed, &scope.with_parameters(parameters), &statement)? {
             Staged::Ready(select) => select,
             Staged::Needs(site, prediction) => {
                 return Ok(Staged::Needs(site, Predictor::new(&prediction, context, None)?));
             }
         };
-        let attacher = |attachment: &Attachment| match attachment {
-            Attachment::ModelVersion(binding) => {
-                context.binding(binding).cloned().map(Attacher::ModelVersion)
-            }
-            Attachment::Prediction(prediction) => {
-                Predictor::new(prediction, context, schema).map(Attacher::Prediction)
-            }
-        };
-        let attachments = select.attachments.iter().map(attacher).collect::<Result<_>>()?;
+
+        let schema = context.map.and_then(Map::schema);
+        let mut attachments = Vec::new();
+        for attachment in &select.attachments {
+            attachments.push(match attachment {
+                Attachment::ModelVersion(binding) => {
+                    Attacher::ModelVersion(context.binding(binding)?.clone())
+                }
+                Attachment::Prediction(prediction) => {
+                    Attacher::Prediction(Predictor::new(prediction, context, schema)?)
+                }
+            });
+        }
         let computed_features =
             select.attachments.iter().flat_map(Attachment::computed_features).cloned().collect();
+
         Ok(Staged::Ready(Plan {
             computed_features,
             select: Arc::new(select),
@@ -123,12 +151,12 @@ impl Plan {
         }))
     }
 
-    /// Its clauses.
+    /// The clauses of the query.
     pub fn select(&self) -> &Select {
         &self.select
     }
 
-    /// Its calls of `predict` that run for each row.
+    /// The calls of `predict` that run for each row.
     pub fn predictors(&self) -> impl Iterator<Item = &Predictor> {
         self.attachments.iter().filter_map(|attacher| match attacher {
             Attacher::Prediction(predictor) => Some(predictor),
@@ -136,12 +164,12 @@ impl Plan {
         })
     }
 
-    /// Whether it must see all rows before it returns any: it groups or sorts.
+    /// Whether the query must see all rows before it returns any: it groups or sorts.
     pub fn is_blocking(&self) -> bool {
         self.select.grouping.is_some() || !self.select.order.is_empty()
     }
 
-    /// Adds a row to `partial`, if it satisfies the condition. The plan has no predictors.
+    /// Adds a row to `partial`, if it satisfies the condition. The plan must have no predictors.
     ///
     /// # Errors
     /// `invalid`, with the row's key, if an expression fails or the steps are exhausted. `unavailable` if the
@@ -156,15 +184,19 @@ impl Plan {
         self.with_row(record, &[], steps, |row| self.filter(row))
     }
 
-    /// Spends the steps of a row's computed features, by evaluating them. They are gathered within a model's
-    /// run, which cannot be preempted, so the steps of a page must bound them beforehand. Their errors are
-    /// left to that run.
+    /// Charges `steps` for the computed features of a row's predictions, by evaluating them.
+    ///
+    /// The features are evaluated again within the model's run, which cannot be preempted. So their work must
+    /// be bounded beforehand, by the budget of the page.
     pub fn charge_features(&self, record: &Record, steps: &StepBudget) -> Result<()> {
         if self.computed_features.is_empty() {
             return Ok(());
         }
         self.with_row(record, &[], steps, |row| {
-            self.computed_features.iter().for_each(|feature| drop(feature.eval(row)));
+            for feature in &self.computed_features {
+                // Only the steps matter here. The model's run reports any error.
+                drop(feature.eval(row));
+            }
             Ok(())
         })
     }
@@ -181,11 +213,16 @@ impl Plan {
 
     /// The only partial result of a `SELECT` without `FROM`, which reads one row without columns.
     pub(super) fn without_map(&self) -> Result<Partial> {
-        let mut partial = Partial::default();
         let steps = StepBudget::for_row();
-        self.filter_and_accept(&mut partial, &Source::plain(&[], KeyRef::I64(0), &steps)).map(|()| partial)
+        let row = Source::plain(&[], KeyRef::I64(0), &steps);
+
+        let mut partial = Partial::default();
+        self.filter_and_accept(&mut partial, &row)?;
+        Ok(partial)
     }
 
+    /// Calls `read` with a stored row and its attachments, as expressions read them. An error of `read` gets
+    /// the row's key.
     #[inline]
     fn with_row<T>(
         &self,
@@ -202,25 +239,29 @@ impl Plan {
         read(&row.with_attached(&attached)).map_err(|error| in_row(key, error))
     }
 
-    /// The values of a row's attachments. Predictions that it does not have yet are null.
+    /// The values of a row's attachments. Its predictions are null until the models have run, which does no
+    /// harm because `WHERE` cannot read them.
     fn attached<'v>(&self, record: &Record, predictions: &'v [Value<'static>]) -> Vec<Value<'v>> {
-        let mut predictions = predictions.iter().map(|value| Value::from(value.scalar()));
-        let value = |attacher: &Attacher| match attacher {
-            Attacher::ModelVersion(binding) => {
-                let from =
-                    record.lineage().find(|from| binding.has_had(from.binding) && !from.is_refused())?;
-                Some(Value::Str(
-                    format!("{}@{}", binding.model_under(from.binding), from.model_version).into(),
-                ))
-            }
-            Attacher::Prediction(_) => predictions.next(),
-        };
-        self.attachments.iter().map(value).map(|value| value.unwrap_or(Value::Null)).collect()
+        let mut predictions = predictions.iter();
+        let mut values = Vec::with_capacity(self.attachments.len());
+        for attacher in &self.attachments {
+            values.push(match attacher {
+                Attacher::ModelVersion(binding) => scoring_version(record, binding),
+                Attacher::Prediction(_) => {
+                    predictions.next().map_or(Value::Null, |value| Value::from(value.scalar()))
+                }
+            });
+        }
+        values
     }
 
+    /// Whether a row satisfies `WHERE`.
     #[inline]
     fn filter(&self, row: &Source<'_>) -> Result<bool> {
-        self.select.filter.as_ref().map_or(Ok(true), |filter| filter.matches(row))
+        match &self.select.filter {
+            Some(filter) => filter.matches(row),
+            None => Ok(true),
+        }
     }
 
     #[inline]
@@ -228,16 +269,33 @@ impl Plan {
         if self.filter(row)? { self.accept(partial, row) } else { Ok(()) }
     }
 
+    /// Adds a row that satisfies `WHERE` to the part of `partial` that this query fills.
     fn accept(&self, partial: &mut Partial, row: &Source<'_>) -> Result<()> {
         let select = &*self.select;
-        match &select.grouping {
-            Some(grouping) => partial.groups.add(grouping, row),
-            None if select.order.is_empty() => project(select, row).map(|row| partial.rows.push(&row)),
-            None => partial.sorted.add(select, row),
+        if let Some(grouping) = &select.grouping {
+            return partial.groups.add(grouping, row);
         }
+        if !select.order.is_empty() {
+            return partial.sorted.add(select, row);
+        }
+
+        let projected = project(select, row)?;
+        partial.rows.push(&projected);
+        Ok(())
     }
 }
 
+/// The model version that has scored a row under a binding, such as `fraud@2`, or null if the row has no such
+/// score.
+fn scoring_version<'v>(record: &Record, binding: &Compiled) -> Value<'v> {
+    let Some(score) = record.lineage().find(|score| binding.has_had(score.binding) && !score.is_refused())
+    else {
+        return Value::Null;
+    };
+    Value::Str(format!("{}@{}", binding.model_under(score.binding), score.model_version).into())
+}
+
+/// Adds the key of a row to an error.
 fn in_row(key: KeyRef<'_>, error: Error) -> Error {
     error.within(format_args!("row {key}"))
 }

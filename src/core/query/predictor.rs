@@ -1,4 +1,8 @@
-//! A call of `predict`, compiled for one version of its model.
+//! A call of `predict('model', 'output', feature => expression, ..)` in a query, compiled for one version of
+//! its model.
+//!
+//! The call is planned like a binding with a single score, so the node can run it as it runs any model. The
+//! score becomes a value in the query, and is not stored.
 
 use std::sync::Arc;
 
@@ -13,16 +17,17 @@ use crate::binding::{Compiled, OutputPlan, Scores};
 /// Gathers the features of a prediction from rows, and reads its value from their scores.
 #[derive(Clone, Debug)]
 pub struct Predictor {
-    /// The version that runs.
+    /// The model version that runs.
     pub version: Arc<ModelVersion>,
-    /// The features and outputs.
+    /// The plan for the features and the output.
     pub compiled: Arc<Compiled>,
     /// The schema that reads the rows.
     pub schema: Arc<Schema>,
 }
 
 impl Predictor {
-    /// `schema` is none for a call that reads no column.
+    /// Compiles a call over rows of `schema`. That is `None` for a call that reads no column, which runs on a
+    /// row without any.
     pub(super) fn new(
         prediction: &Prediction,
         context: &Context<'_>,
@@ -33,7 +38,8 @@ impl Predictor {
             Some(schema) => schema.clone(),
             None => Schema::new(SchemaId::default(), Vec::new())?.into(),
         };
-        let outputs = vec![plan(&prediction.output, &version)?];
+
+        let outputs = vec![plan_output(&prediction.output, &version)?];
         let compiled = Compiled::for_query(&schema, &version, &prediction.features, outputs)
             .map_err(|error| error.within(format_args!("the model `{}`", version.name)))?;
         Ok(Predictor { version, compiled: compiled.into(), schema })
@@ -47,9 +53,13 @@ impl Predictor {
 
 /// The type of the values of an output.
 pub(super) fn kind_of(output: &str, version: &ModelVersion) -> Result<Kind> {
-    Ok(plan(output, version)?.kind)
+    Ok(plan_output(output, version)?.kind)
 }
 
-fn plan(output: &str, version: &ModelVersion) -> Result<OutputPlan> {
-    Ok(OutputPlan::at(0, Quantity::select_any(output, version)?.locate(version)?, version))
+/// Finds an output by its name, such as `probabilities.fraud`. The score goes into no column, so the plan's
+/// column is a placeholder.
+fn plan_output(output: &str, version: &ModelVersion) -> Result<OutputPlan> {
+    let quantity = Quantity::select_any(output, version)?;
+    let location = quantity.locate(version)?;
+    Ok(OutputPlan::at(0, location, version))
 }

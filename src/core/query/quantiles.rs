@@ -1,4 +1,5 @@
-//! A mergeable quantile sketch with a deterministic bound on the rank error.
+//! A mergeable quantile sketch with a deterministic bound on the rank error, for `approx_quantile` in a
+//! query.
 //!
 //! It is a hierarchy of compactors, after Manku, Rajagopalan and Lindsay, "Approximate Medians and other
 //! Quantiles in One Pass and with Limited Memory", 1998. A value on level `h` stands for 2^h values. A full
@@ -11,13 +12,15 @@ use serde::{Deserialize, Serialize};
 /// The number of values at which a level is compacted.
 const CAPACITY: usize = 2048;
 
+/// The levels of the sketch, by height.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Quantiles(Vec<Level>);
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Level {
     values: Vec<f64>,
-    /// Alternates, so that the errors of compactions tend to cancel.
+    /// Whether the last compaction kept the greater value of each pair. It alternates, so that the errors of
+    /// compactions tend to cancel.
     keeps_greater: bool,
 }
 
@@ -28,41 +31,55 @@ impl Quantiles {
 
     pub(super) fn merge(&mut self, other: Quantiles) {
         for (height, level) in other.0.into_iter().enumerate() {
-            level.values.into_iter().for_each(|value| self.add_at(height, value));
+            for value in level.values {
+                self.add_at(height, value);
+            }
         }
     }
 
+    /// Adds a value that stands for 2^`height` values.
     fn add_at(&mut self, height: usize, value: f64) {
         if self.0.len() <= height {
             self.0.resize_with(height + 1, Level::default);
         }
         let level = &mut self.0[height];
         level.values.push(value);
-        if level.values.len() >= CAPACITY {
-            let mut values = std::mem::take(&mut level.values);
-            values.sort_unstable_by(f64::total_cmp);
-            level.keeps_greater = !level.keeps_greater;
-            let kept = values.into_iter().skip(level.keeps_greater.into()).step_by(2);
-            kept.for_each(|value| self.add_at(height + 1, value));
+        if level.values.len() < CAPACITY {
+            return;
+        }
+
+        // Compact the level: one of each pair of neighbours moves up, where it stands for both.
+        let mut values = std::mem::take(&mut level.values);
+        values.sort_unstable_by(f64::total_cmp);
+        level.keeps_greater = !level.keeps_greater;
+        let first_kept = usize::from(level.keeps_greater);
+        for kept in values.into_iter().skip(first_kept).step_by(2) {
+            self.add_at(height + 1, kept);
         }
     }
 
-    /// The least value that at least `fraction` of all values do not exceed; `None` if there are no values.
+    /// The least value that at least `fraction` of all values do not exceed. Returns `None` if there are no
+    /// values.
     pub(super) fn quantile(&self, fraction: f64) -> Option<f64> {
-        let mut weighted = Vec::new();
+        let mut weighted: Vec<(f64, f64)> = Vec::new();
         for (level, height) in self.0.iter().zip(0..) {
-            weighted.extend(level.values.iter().map(|value| (*value, 2_f64.powi(height))));
+            let weight = 2_f64.powi(height);
+            weighted.extend(level.values.iter().map(|value| (*value, weight)));
         }
-        weighted.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
-        let total = weighted.iter().map(|(_, weight)| weight).sum::<f64>();
+        weighted.sort_unstable_by(|(a, _), (b, _)| a.total_cmp(b));
+
+        let total: f64 = weighted.iter().map(|(_, weight)| weight).sum();
         let mut rank = 0.0;
-        weighted.into_iter().find_map(|(value, weight)| {
+        for (value, weight) in weighted {
             rank += weight;
-            (rank / total >= fraction).then_some(value)
-        })
+            if rank / total >= fraction {
+                return Some(value);
+            }
+        }
+        None
     }
 
-    /// Its memory on the heap.
+    /// Its memory on the heap, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let values: usize = self.0.iter().map(|level| level.values.capacity()).sum();
         self.0.capacity() * size_of::<Level>() + values * size_of::<f64>()
@@ -85,6 +102,7 @@ mod tests {
                 chunk.iter().for_each(|value| part.add(*value));
                 whole.merge(part);
             }
+
             for fraction in [0.0, 0.01, 0.5, 0.99, 1.0] {
                 assert!((whole.quantile(fraction).unwrap() / VALUES as f64 - fraction).abs() < 0.01);
             }

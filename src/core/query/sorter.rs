@@ -1,5 +1,11 @@
-//! Top-k sort by normalized keys, which compare as bytes (Graefe, "Implementing Sorting in Database Systems",
-//! 2006).
+//! `ORDER BY`, as a top-k sort by normalized keys (Graefe, "Implementing Sorting in Database Systems", 2006).
+//!
+//! The terms of the order are encoded into one byte string for each row, its *normalized key*, such that
+//! comparing the bytes gives the order of the rows. The sort then needs to know nothing about types,
+//! directions or nulls.
+//!
+//! With `LIMIT`, only the rows up to the limit are kept. Each primary sorts a page of its rows in this way,
+//! and the node that coordinates the query merges the pages.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::values::{project, with_normalized};
 
-/// The memory of a row beside its bytes and its key: its share of a tree node, and the allocator's rounding.
+/// The memory of a row beyond its bytes and its key: its share of a tree node, and the allocator's rounding.
 const ENTRY_BYTES: usize = 96;
-/// The steps to insert a row.
+/// The cost of inserting a row, in the steps of a `StepBudget`.
 const INSERT_STEPS: u64 = 300;
 const ASCENDING: Direction = Direction { is_descending: false, nulls_first: false };
 
@@ -21,10 +27,13 @@ type SortKey = (Box<[u8]>, u64);
 /// The rows of a query in their order, up to the last that it returns.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Sorter {
+    /// The encoded rows of the result.
     rows: BTreeMap<SortKey, Box<[u8]>>,
+    /// The serial number of the last inserted row. The first has 1.
     inserted: u64,
+    /// An estimate of the memory of `rows`.
     bytes: usize,
-    /// The key of the current row.
+    /// Scratch space for the key of the current row.
     #[serde(skip)]
     key: Vec<u8>,
 }
@@ -38,33 +47,46 @@ impl Sorter {
         self.rows.is_empty()
     }
 
-    /// Adds a row or group. One beyond the limit is not projected.
+    /// Adds a row or a group.
     pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
         let key = &mut self.key;
-        let limit = select.rows_needed();
         key.clear();
-        // With all columns in the key, equal rows have equal keys.
-        let outputs = select.outputs.iter().filter(|_| select.has_distinct_groups);
-        let terms = select.order.iter().map(|(expr, direction)| (expr, *direction));
-        for (expr, direction) in terms.chain(outputs.map(|(_, expr)| (expr, ASCENDING))) {
-            with_normalized(expr, source, |value| push_key(key, Value::from(value), direction))?;
+        for (expr, direction) in &select.order {
+            with_normalized(expr, source, |value| push_key(key, Value::from(value), *direction))?;
         }
+
+        // `DISTINCT` together with `GROUP BY` is applied here. With all columns in the key, equal rows have
+        // equal keys.
+        if select.has_distinct_groups {
+            for (_, expr) in &select.outputs {
+                with_normalized(expr, source, |value| push_key(key, Value::from(value), ASCENDING))?;
+            }
+        }
+
+        // Most rows of a query with a small limit end here, before their columns are evaluated.
+        let limit = select.rows_needed();
         let is_full = limit == Some(self.rows.len() as u64);
         if is_full && self.rows.last_key_value().is_none_or(|((last, _), _)| **key >= **last) {
             return Ok(());
         }
-        let first = (Box::from(key.as_slice()), 0);
-        if !select.has_distinct_groups
-            || self.rows.range(&first..).next().is_none_or(|((next, _), _)| *next != first.0)
-        {
-            self.insert(first.0, project(select, source)?.into(), limit);
+
+        // The serial number 0 sorts before all rows with this key.
+        let probe: SortKey = (Box::from(key.as_slice()), 0);
+        let is_duplicate = select.has_distinct_groups
+            && self.rows.range(&probe..).next().is_some_and(|((next, _), _)| *next == probe.0);
+        if !is_duplicate {
+            let row = project(select, source)?;
+            self.insert(probe.0, row.into(), limit);
         }
         source.steps().spend(INSERT_STEPS);
         Ok(())
     }
 
+    /// Adds the rows of another sorter, and keeps at most `limit`.
     pub(super) fn merge(&mut self, other: Sorter, limit: Option<u64>) {
-        other.rows.into_iter().for_each(|((key, _), row)| self.insert(key, row, limit));
+        for ((key, _), row) in other.rows {
+            self.insert(key, row, limit);
+        }
     }
 
     /// Removes the first row.
@@ -74,10 +96,12 @@ impl Sorter {
         Some(row)
     }
 
+    /// Inserts a row, and evicts the last one if there are then more than `limit`.
     fn insert(&mut self, key: Box<[u8]>, row: Box<[u8]>, limit: Option<u64>) {
         self.bytes += entry_bytes(&key, &row);
         self.inserted += 1;
         self.rows.insert((key, self.inserted), row);
+
         if limit.is_some_and(|limit| self.rows.len() as u64 > limit)
             && let Some(((key, _), row)) = self.rows.pop_last()
         {
@@ -90,27 +114,41 @@ fn entry_bytes(key: &[u8], row: &[u8]) -> usize {
     ENTRY_BYTES + key.len() + row.len()
 }
 
-/// Appends a value that is not NaN. No encoding is a prefix of another of the same type.
+/// Appends a value that is not NaN to a normalized key.
+///
+/// No encoding is a prefix of another of the same type, so the next term of a key matters only if this one
+/// ties.
 pub(super) fn push_key(key: &mut Vec<u8>, value: Value<'_>, direction: Direction) {
-    key.push(u8::from((value == Value::Null) != direction.nulls_first));
+    // The first byte puts nulls before or after all values. `DESC` does not invert it.
+    let is_null = value == Value::Null;
+    let sorts_last = is_null != direction.nulls_first;
+    key.push(u8::from(sorts_last));
+
     let start = key.len();
     match &value {
-        // The compiler refuses vectors.
+        // The compiler refuses to sort by vectors.
         Value::Null | Value::Vector(_) => {}
         Value::Bool(flag) => key.push(u8::from(*flag)),
+        // With the sign bit flipped, negative numbers sort before positive ones as unsigned bytes.
         Value::Int(number) => key.extend((number ^ i64::MIN).to_be_bytes()),
-        Value::Timestamp(at) => key.extend((at.0 ^ i64::MIN).to_be_bytes()),
+        Value::Timestamp(time) => key.extend((time.0 ^ i64::MIN).to_be_bytes()),
+        // A float is a sign and a magnitude, so the bits of negative ones sort in reverse and are all
+        // inverted.
         Value::Float(number) if *number < 0.0 => key.extend((!number.to_bits()).to_be_bytes()),
         Value::Float(number) => key.extend((number.to_bits() | 1 << 63).to_be_bytes()),
         Value::Str(text) => push_escaped(key, text.as_bytes()),
         Value::Bytes(bytes) => push_escaped(key, bytes),
     }
+
     if direction.is_descending {
-        key[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut key[start..] {
+            *byte = !*byte;
+        }
     }
 }
 
-/// A zero byte becomes `00 01`, and the end `00 00`.
+/// Appends bytes with the terminator `00 00`. A zero byte becomes `00 01`, so the terminator sorts before
+/// every continuation.
 fn push_escaped(key: &mut Vec<u8>, bytes: &[u8]) {
     for byte in bytes {
         key.push(*byte);

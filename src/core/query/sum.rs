@@ -1,4 +1,8 @@
-//! Sums that hardly depend on the order of their terms, which differs from one run of a query to the next.
+//! The sums of `sum` and `avg` in a query.
+//!
+//! The order of the terms differs from one run of a query to the next. A plain sum of integers could then
+//! overflow in one run and not in another, and one of floats would round differently. These sums hardly
+//! depend on the order.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,6 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct IntSum {
     low: i64,
+    /// The number of times that `low` has wrapped upwards, minus those that it has wrapped downwards.
     wraps: i64,
 }
 
@@ -13,7 +18,9 @@ impl IntSum {
     pub(super) fn add(&mut self, term: i64) {
         let (low, has_wrapped) = self.low.overflowing_add(term);
         self.low = low;
-        self.wraps += if has_wrapped { term.signum() } else { 0 };
+        if has_wrapped {
+            self.wraps += term.signum();
+        }
     }
 
     pub(super) fn merge(&mut self, other: IntSum) {
@@ -30,11 +37,13 @@ impl IntSum {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct FloatSum {
     sum: f64,
+    /// The sum of the rounding errors of all additions.
     error: f64,
 }
 
 impl FloatSum {
     pub(super) fn add(&mut self, term: f64) {
+        // Knuth's TwoSum: the two differences are exactly what rounding has lost of each operand.
         let sum = self.sum + term;
         let added = sum - self.sum;
         self.error += (self.sum - (sum - added)) + (term - added);
@@ -47,7 +56,7 @@ impl FloatSum {
     }
 
     pub(super) fn total(self) -> f64 {
-        // An infinite term makes the error NaN.
+        // An infinite term makes the error NaN, which must not turn an infinite sum into NaN.
         if self.error.is_finite() { self.sum + self.error } else { self.sum }
     }
 }

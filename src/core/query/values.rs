@@ -1,5 +1,8 @@
-//! Evaluates the expressions of a query. A byte that is copied costs a step, which bounds the memory that one
-//! row can add.
+//! Evaluates the expressions of a query for one row or group: as keys and arguments of aggregates, or as
+//! columns of the result.
+//!
+//! Each byte that is copied is charged as one step to the row's budget of work, which thus also bounds the
+//! memory that one row can add.
 
 use embergrid_base::row::{Kind, MAX_ROW_BYTES, Scalar, tuple};
 use embergrid_definitions::expr::{Expr, Select, Source};
@@ -8,7 +11,8 @@ use embergrid_types::{Error, Result};
 /// The longest row of a result, in bytes.
 pub const MAX_RESULT_ROW_BYTES: usize = 2 * MAX_ROW_BYTES;
 
-/// Passes on the value as aggregates, groups and order see it: NaN is null, and -0 is 0.
+/// Evaluates an expression, and passes its value to `take` as aggregates, groups and order see it: NaN is
+/// null, and -0 is 0.
 #[inline(always)]
 pub(super) fn with_normalized<T>(
     expr: &Expr,
@@ -22,23 +26,28 @@ pub(super) fn with_normalized<T>(
             _ => 0,
         };
         source.steps().spend(bytes as u64);
-        take(match value {
+
+        let normalized = match value {
             Scalar::F64(number) if number.is_nan() => Scalar::Null,
+            // Adding zero turns -0 into 0. The two are equal, but would be encoded as different keys.
             Scalar::F64(number) => Scalar::F64(number + 0.0),
             value => value,
-        })
+        };
+        take(normalized)
     })
 }
 
-/// The row of the result, as a tuple.
+/// Evaluates the select list, and returns the row of the result as a tuple.
 pub(super) fn project(select: &Select, source: &Source<'_>) -> Result<Vec<u8>> {
-    // A number takes nine bytes.
+    // A number takes nine bytes, so a row of numbers fits without growing.
     let mut row = Vec::with_capacity(12 * select.outputs.len());
     for (column, expr) in &select.outputs {
         expr.with_scalar(source, |value| match (column.kind, value) {
+            // Expressions compute with 64 bits, but an `f32` column is returned in its own type.
             (Kind::F32, Scalar::F64(number)) => tuple::push(&mut row, Scalar::F32(number as f32)),
             (_, value) => tuple::push(&mut row, value),
         })?;
+
         if row.len() > MAX_RESULT_ROW_BYTES {
             return Err(Error::invalid(format!(
                 "a row of the result exceeds the limit of {MAX_RESULT_ROW_BYTES} bytes"
@@ -46,6 +55,7 @@ pub(super) fn project(select: &Select, source: &Source<'_>) -> Result<Vec<u8>> {
             .hint("select fewer long values"));
         }
     }
+
     source.steps().spend(row.len() as u64);
     Ok(row)
 }

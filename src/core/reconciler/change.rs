@@ -1,66 +1,77 @@
-//! The view that the reconciler has of a change and of its records. Their encodings are left to the caller.
+//! The traits through which the reconciler sees the changes of an upstream transaction, and the records that
+//! they become.
+//!
+//! The reconciler only relates changes of the same key to each other. Decoding them is left to the caller, so
+//! that the PostgreSQL source and the simulator can each use their own types.
 
 use embergrid_types::{Error, Key, Offset, Result};
 
 use super::{RowId, Step};
 use crate::mapping::Decoded;
 
-/// A record of a split, after the mapping.
+/// A record of the replication stream, after the source's mapping has turned it into a write.
 pub trait Mapped {
-    /// A record that the reconciler makes itself, and that therefore has no original for a dead letter.
+    /// Creates a record that the reconciler makes itself, such as a delete that it has held back. It has no
+    /// original bytes to show if it is refused.
     fn without_original(offset: Offset, decoded: Decoded) -> Self;
 
-    /// Its offset in the split.
+    /// The record's offset in the stream.
     fn offset(&self) -> Offset;
 
-    /// Its effect. An error makes it a dead letter. None if the source's `where` has dropped it.
+    /// The result of the mapping: a write, `None` if the source's `where` has dropped the record, or an error
+    /// that makes it a dead letter (a record that the source sets aside).
     fn decoded(&self) -> &Result<Option<Decoded>>;
 
-    /// Replaces its effect.
+    /// Replaces the result of the mapping.
     fn set_decoded(&mut self, decoded: Option<Decoded>);
 
-    /// Its effect, unless it is dropped or a dead letter.
+    /// The record's write, unless it is dropped or a dead letter.
     #[inline]
     fn effect(&self) -> Option<&Decoded> {
         self.decoded().as_ref().ok()?.as_ref()
     }
 }
 
-/// An insert, an update or a delete in a transaction. It maps its tuples without regard to the other changes.
+/// An insert, an update or a delete in a transaction. Its methods map its tuples to records, without regard
+/// to the transaction's other changes.
 pub trait TupleChange {
     /// The values of a row.
     type Tuple;
     /// The type of its records.
     type Item: Mapped;
 
-    /// The number of the change in its transaction.
+    /// The number of the change in its transaction, counted from 0.
     fn number(&self) -> u64;
 
-    /// Whether its records are sent. If not, the change is left to a snapshot.
+    /// Whether its records are sent to the map. If not, the change is left to a snapshot of the table.
     fn is_applied(&self) -> bool;
 
-    /// The offset of one of its records.
+    /// The offset of its removal or of its write.
     fn offset(&self, step: Step) -> Offset;
 
-    /// The write of an insert.
+    /// Maps an insert to its write.
     fn insert(&self, new: &Self::Tuple) -> Self::Item;
 
-    /// The removal and the write of an update.
+    /// Maps an update to `[removal, write]`. There is a removal if the row leaves its key or the source's
+    /// `where`.
     fn update(&self, old: Option<&Self::Tuple>, new: &Self::Tuple) -> [Option<Self::Item>; 2];
 
-    /// The removal of a delete, or else the record that `where` has dropped.
+    /// Maps a delete to `[removal, dropped]`. The second record takes the place of the first if `where` drops
+    /// the delete.
     fn delete(&self, old: &Self::Tuple) -> [Option<Self::Item>; 2];
 
-    /// The dead letter of an update.
+    /// Makes an update a dead letter with this error.
     fn refusal(&self, old: Option<&Self::Tuple>, new: &Self::Tuple, error: Error) -> Self::Item;
 
-    /// The key of a tuple, whatever `where` says. `old` has the values that it leaves out.
+    /// The key in the map of a tuple's row, whatever `where` says, or `None` if it is invalid. `old` has the
+    /// values that the tuple leaves out as unchanged.
     fn key(&self, tuple: &Self::Tuple, old: Option<&Self::Tuple>) -> Option<Key>;
 
-    /// The identity of a tuple's row in the table. `old` has the values that the tuple leaves out.
+    /// The identity in the table of a tuple's row. `old` is used as for [`key`](Self::key).
     fn row_id(&self, tuple: &Self::Tuple, old: Option<&Self::Tuple>) -> RowId;
 
-    /// The key that a record writes; for a dead letter, if that much of its row is valid.
+    /// The key that `item`, the record of the tuple `new`, writes. A dead letter has one too if that much of
+    /// its row is valid, but a dropped record has none.
     fn written_key(&self, item: &Self::Item, new: &Self::Tuple, old: Option<&Self::Tuple>) -> Option<Key> {
         match item.decoded() {
             Ok(decoded) => decoded.as_ref().map(|decoded| decoded.key.clone()),

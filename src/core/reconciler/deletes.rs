@@ -1,8 +1,23 @@
-//! The deletes of a transaction, held back until its commit: an insert of the same key turns one into an
-//! update.
+//! The deletes of an upstream transaction, held back until its commit.
 //!
-//! The keys form a hash trie in a [`Buffer`]. It is never rehashed, its upper levels are the part in memory,
-//! and its entries lie in the order of their changes.
+//! If the transaction writes a deleted key again, the delete is cancelled, and the map sees only an update.
+//! So each write must be able to find its key among the held deletes, of which there may be more than fit
+//! into memory.
+//!
+//! The keys form a hash trie in an append-only [`Buffer`]. Each entry is a node, with one key and [`FANOUT`]
+//! child pointers. A search starts at the first entry, and at each level takes the next two bits of the key's
+//! hash to choose a child. A new key is appended, and linked in where the search for it has ended. This has
+//! three advantages over a hash table:
+//!
+//! - It is never rehashed.
+//! - Its upper levels tend to be the oldest entries, which are the part of the buffer that stays in memory.
+//! - Its entries lie in the order of their changes, so the commit reads them sequentially.
+//!
+//! An entry has this layout, with sizes in bytes and big-endian numbers:
+//!
+//! ```text
+//! children (4 x 8) | row (8) | change (8) | removal (1) | hash (8) | length of the key (4) | key
+//! ```
 
 use std::{io, num::NonZeroU64};
 
@@ -12,66 +27,69 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Buffer;
 
+/// The number of children of an entry.
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.
 const ROW_AT: usize = 8 * FANOUT;
-/// The position of [`Cause::removal`].
+/// The position of [`Cause::removal`] in an entry.
 const REMOVAL_AT: usize = ROW_AT + 16;
+/// The size of an entry without its key.
 const HEADER_BYTES: usize = ROW_AT + 29;
 
-/// A hash that tells apart the table's rows that have one key of the map, as while a row is copied and then
-/// deleted.
+/// A hash that identifies a row of the upstream table. Several rows may have one key in the map, for example
+/// while a transaction copies a row to another partition and then deletes the original.
 pub type RowId = NonZeroU64;
 
-/// The changes behind the delete of a key.
+/// The changes behind the held delete of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cause {
-    /// The number of the first change in the transaction.
+    /// The number, within the transaction, of the change that added the key's entry. It determines the offset
+    /// of the delete.
     pub(super) change: u64,
-    /// The effect of the last one.
+    /// The kind of the key's latest removal.
     pub(super) removal: Removal,
 }
 
 /// The kinds of held removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
+    /// The row was deleted from the table.
     Delete,
-    /// The row has left `where`, and the table still has it.
+    /// The row no longer passes the source's `where`, but the table still has it.
     Filter,
 }
 
 impl Removal {
+    /// All variants, indexed by the byte that stores them.
     const ALL: [Self; 2] = [Removal::Delete, Removal::Filter];
 }
 
-/// The keys that one transaction has deleted.
+/// The keys that one transaction has deleted, and the rows that have taken them since.
 pub(super) struct Deletes<B> {
     entries: B,
-    /// The position of the first entry that [`Deletes::pop`] has not passed.
+    /// The position of the next entry that [`Deletes::pop`] reads.
     popped: u64,
 }
 
 /// The header of an entry, which its key follows.
 struct Entry {
-    /// Positions, or 0 for none: the root is no child.
+    /// The positions of the children. 0 stands for none, because the root is no child.
     children: [u64; FANOUT],
-    /// The row that was last written with the key; none if it is deleted.
+    /// The row that was last written with the key, or `None` while a delete of the key is held.
     row: Option<RowId>,
     cause: Cause,
+    /// The hash of the key, so that a search need not read the keys that it passes.
     hash: u64,
     key_bytes: u32,
 }
 
+/// The result of a search for a key.
 enum Lookup {
-    Found {
-        at: u64,
-        row: Option<RowId>,
-        removal: Removal,
-    },
-    /// `link` is the position of the child pointer for the key; none in an empty trie.
-    Vacant {
-        link: Option<u64>,
-    },
+    /// The key has the entry at the position `at`.
+    Found { at: u64, row: Option<RowId>, removal: Removal },
+    /// The key has no entry. `link` is the position of the child pointer that would lead to it, or `None` if
+    /// the trie is empty.
+    Vacant { link: Option<u64> },
 }
 
 impl<B: Buffer> Deletes<B> {
@@ -84,14 +102,17 @@ impl<B: Buffer> Deletes<B> {
         self.popped = 0;
     }
 
-    /// Takes a key from a row, and with a `cause` holds back its delete. Returns false, and does nothing, if
-    /// the transaction has given the key to another row.
+    /// Notes that the row `old` gives up a key. With a `cause`, a delete of the key is held. Without one, the
+    /// caller sends the removal itself.
+    ///
+    /// Returns false, and does nothing, if the transaction has given the key to another row, which must stay
+    /// in the map.
     pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
         match (self.find(key)?, cause) {
             (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
-            (Lookup::Found { at, .. }, Some(cause)) => {
-                self.set_row(at, None)?;
-                self.set_removal(at, cause.removal)?;
+            (Lookup::Found { at: position, .. }, Some(cause)) => {
+                self.set_row(position, None)?;
+                self.set_removal(position, cause.removal)?;
             }
             (Lookup::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
             (_, None) => {}
@@ -99,17 +120,21 @@ impl<B: Buffer> Deletes<B> {
         Ok(true)
     }
 
-    /// The held removal of a key.
+    /// The removal that is held for a key, if any.
     pub(super) fn held(&self, key: &Key) -> io::Result<Option<Removal>> {
-        let Lookup::Found { row: None, removal, .. } = self.find(key)? else { return Ok(None) };
-        Ok(Some(removal))
+        match self.find(key)? {
+            Lookup::Found { row: None, removal, .. } => Ok(Some(removal)),
+            _ => Ok(None),
+        }
     }
 
-    /// Cancels the held removal of a key that is written. With the number of its `change`, the write is also
-    /// remembered for a later delete of the key's former row.
+    /// Notes that the row `new` is written under a key, which cancels a held removal.
+    ///
+    /// Given the number of the `change`, the write is remembered even if the key has no entry. A later delete
+    /// of the row that had the key before then leaves it alone.
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<()> {
         match (self.find(key)?, change) {
-            (Lookup::Found { at, .. }, _) => self.set_row(at, Some(new)),
+            (Lookup::Found { at: position, .. }, _) => self.set_row(position, Some(new)),
             (Lookup::Vacant { link }, Some(change)) => {
                 self.add(link, key, Some(new), Cause { change, removal: Removal::Delete })
             }
@@ -117,41 +142,50 @@ impl<B: Buffer> Deletes<B> {
         }
     }
 
-    /// Whether all entries were popped.
+    /// Whether no entry is left to pop.
     pub(super) fn is_drained(&self) -> bool {
         self.popped == self.entries.end()
     }
 
-    /// Passes the next entry. Returns its cause and its key, if the key stays deleted.
+    /// Reads the next entry, of which there must be one. Returns its cause and its key if the key stays
+    /// deleted, and `None` if a row has it.
     pub(super) fn pop(&mut self) -> io::Result<Option<(Cause, Key)>> {
-        let at = self.popped;
-        let entry = self.entry(self.popped)?;
+        let position = self.popped;
+        let entry = self.entry(position)?;
         self.popped += HEADER_BYTES as u64 + u64::from(entry.key_bytes);
-        entry.row.is_none().then(|| Ok((entry.cause, self.key(at, &entry)?))).transpose()
+
+        if entry.row.is_some() {
+            return Ok(None);
+        }
+        Ok(Some((entry.cause, self.key(position, &entry)?)))
     }
 
     fn find(&self, key: &Key) -> io::Result<Lookup> {
         if self.entries.end() == 0 {
             return Ok(Lookup::Vacant { link: None });
         }
+
         let hash = xxh3_64(key.packed());
-        let mut at = 0;
-        let mut path = hash as usize;
+        let mut position = 0;
+        let mut unused_bits = hash as usize;
         loop {
-            let entry = self.entry(at)?;
-            let branch = path % FANOUT;
-            if entry.hash == hash && self.key(at, &entry)? == *key {
-                return Ok(Lookup::Found { at, row: entry.row, removal: entry.cause.removal });
+            let entry = self.entry(position)?;
+            if entry.hash == hash && self.key(position, &entry)? == *key {
+                return Ok(Lookup::Found { at: position, row: entry.row, removal: entry.cause.removal });
             }
-            match entry.children[branch] {
-                0 => return Ok(Lookup::Vacant { link: Some(at + 8 * branch as u64) }),
-                child => (at, path) = (child, path / FANOUT),
+
+            let branch = unused_bits % FANOUT;
+            let child = entry.children[branch];
+            if child == 0 {
+                return Ok(Lookup::Vacant { link: Some(position + 8 * branch as u64) });
             }
+            position = child;
+            unused_bits /= FANOUT;
         }
     }
 
+    /// Appends an entry without children, and points the child pointer at the position `link` to it.
     fn add(&mut self, link: Option<u64>, key: &Key, row: Option<RowId>, cause: Cause) -> io::Result<()> {
-        let at = self.entries.end();
         let key = key.packed();
         let mut entry = Vec::with_capacity(HEADER_BYTES + key.len());
         entry.put_bytes(0, ROW_AT);
@@ -161,21 +195,28 @@ impl<B: Buffer> Deletes<B> {
         entry.put_u64(xxh3_64(key));
         entry.put_u32(key.len() as u32);
         entry.put_slice(key);
+
+        let position = self.entries.end();
         self.entries.add(&entry)?;
-        link.map_or(Ok(()), |link| self.entries.overwrite(link, &at.to_be_bytes()))
+        if let Some(link) = link {
+            self.entries.overwrite(link, &position.to_be_bytes())?;
+        }
+        Ok(())
     }
 
-    fn set_row(&mut self, at: u64, row: Option<RowId>) -> io::Result<()> {
-        self.entries.overwrite(at + ROW_AT as u64, &row.map_or(0, RowId::get).to_be_bytes())
+    fn set_row(&mut self, position: u64, row: Option<RowId>) -> io::Result<()> {
+        self.entries.overwrite(position + ROW_AT as u64, &row.map_or(0, RowId::get).to_be_bytes())
     }
 
-    fn set_removal(&mut self, at: u64, removal: Removal) -> io::Result<()> {
-        self.entries.overwrite(at + REMOVAL_AT as u64, &[removal as u8])
+    fn set_removal(&mut self, position: u64, removal: Removal) -> io::Result<()> {
+        self.entries.overwrite(position + REMOVAL_AT as u64, &[removal as u8])
     }
 
-    fn entry(&self, at: u64) -> io::Result<Entry> {
+    /// Reads the header of the entry at `position`.
+    fn entry(&self, position: u64) -> io::Result<Entry> {
         let mut header = [0; HEADER_BYTES];
-        self.entries.read(at, &mut header)?;
+        self.entries.read(position, &mut header)?;
+
         let mut header = &header[..];
         Ok(Entry {
             children: std::array::from_fn(|_| header.get_u64()),
@@ -189,9 +230,10 @@ impl<B: Buffer> Deletes<B> {
         })
     }
 
-    fn key(&self, at: u64, entry: &Entry) -> io::Result<Key> {
+    /// Reads the key of the `entry` at `position`.
+    fn key(&self, position: u64, entry: &Entry) -> io::Result<Key> {
         let mut packed = vec![0; entry.key_bytes as usize];
-        self.entries.read(at + HEADER_BYTES as u64, &mut packed)?;
+        self.entries.read(position + HEADER_BYTES as u64, &mut packed)?;
         Key::from_packed(&packed).map_err(|_| io::ErrorKind::InvalidData.into())
     }
 }
@@ -219,11 +261,13 @@ mod tests {
         for number in numbers.clone() {
             deletes.vacate(&Key::from(number), RowId::MIN, Some(cause(number as u64))).unwrap();
         }
+
         for number in (0..51_000_i64).step_by(7) {
             let key = Key::from(number);
             assert_eq!(deletes.held(&key).unwrap().is_some(), numbers.contains(&number));
             deletes.cancel(&key, RowId::MIN, None).unwrap();
         }
+
         let left =
             numbers.filter(|number| number % 7 != 0).map(|number| (cause(number as u64), Key::from(number)));
         assert!(drain(deletes).into_iter().eq(left));
@@ -235,9 +279,11 @@ mod tests {
         let [moved, gone] = [1_i64, 2].map(Key::from);
         let old = RowId::MIN;
         let new = RowId::MAX;
+
         deletes.cancel(&moved, new, Some(0)).unwrap();
         assert_eq!([old, new].map(|row| deletes.vacate(&moved, row, None).unwrap()), [false, true]);
         deletes.vacate(&moved, old, Some(cause(1))).unwrap();
+
         deletes.vacate(&gone, old, Some(cause(2))).unwrap();
         deletes.cancel(&gone, new, None).unwrap();
         assert_eq!(deletes.held(&gone).unwrap(), None);

@@ -1,20 +1,29 @@
-//! PURE: turns the row changes of one transaction into records, by relating the changes of each key to each
-//! other.
+//! PURE: turns the row changes of an upstream transaction into records for a map, without exposing the
+//! transaction's intermediate states.
 //!
-//! Deletes wait for the commit, and a later write of the same key cancels one. So a block list that a
-//! transaction empties and fills again is never empty in the map. The versions of a row wait too, so that
-//! models see only committed values.
+//! PostgreSQL's replication stream has every change of a committed transaction, but a map applies records one
+//! by one. Passed on as they come, they would show states that no reader of the table has seen. So the
+//! [`Reconciler`] relates the changes of each key to each other:
 //!
-//! The source of PostgreSQL and the simulator both run it. Its only I/O goes through the [`Buffer`] that they
-//! give it.
+//! - Deletes wait for the commit, and a later write of the same key cancels one. So a block list that a
+//!   transaction empties and fills again is never empty in the map.
+//! - The versions of a row wait too, and all get the values of the last one. So models see only committed
+//!   values.
+//!
+//! The stream may be read again from an earlier offset, and records up to the last applied offset are then
+//! skipped. So the offset of a record must depend only on its place in its transaction.
+//!
+//! The PostgreSQL source and the simulator both run this code. Its only I/O goes through the [`Buffer`] that
+//! they give it. Below, `where` is the source's filter, and a *dead letter* is a record that is refused and
+//! set aside.
 //!
 //! | module | subject |
 //! |---|---|
-//! | `change` | a change and its records, as the caller shows them |
+//! | `change` | the traits through which the caller presents a change and its records |
 //! | `position` | the offsets of those records |
 //! | `versions` | the versions of a row that wait for the commit |
 //! | `deletes`, `buffer` | the deletes that wait for it |
-//! | `queue` | the records that result |
+//! | `queue` | the resulting records |
 
 mod buffer;
 mod change;
@@ -45,26 +54,38 @@ use crate::{
     partition::RecordOp,
 };
 
-/// The most deletes that are released at once.
+/// The most held deletes that one call of [`Reconciler::release_deletes`] examines.
 const RELEASED_DELETES: usize = 1024;
 
 /// The state of the keys that the present transaction has changed.
+///
+/// The caller passes it each change in order. At the commit, it calls [`Queue::release_versions`], and then
+/// [`Reconciler::release_deletes`] until none is left. The methods fail only if the buffer does.
 pub struct Reconciler<I, B> {
     /// The records of the changes so far.
     pub queue: Queue<I>,
     deletes: Deletes<B>,
-    /// Whether an update supersedes the earlier versions of its row. With `@id`, each change stands for
-    /// itself.
+    /// Whether an update supersedes the earlier versions of its row. It does not if the source only sets
+    /// columns, or reads `@id`, with which each change stands for itself.
     holds_updates: bool,
     /// Whether inserts wait for such updates too, because the first write of an event fixes its values.
     holds_inserts: bool,
-    /// Whether a delete may be of another row of the table than the one that has its key in the map.
+    /// Whether several rows of the table may have one key in the map. A delete must then leave the key alone
+    /// if another row has taken it.
     shares_keys: bool,
 }
 
+/// The moment at which a row's removal from its key is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RemovalTiming {
+    Immediately,
+    /// After the commit, unless a later change of the transaction writes the key again.
+    AtCommit,
+}
+
 impl<I: Mapped, B: Buffer> Reconciler<I, B> {
-    /// Queues the records after `start`. `shares_keys` says whether several rows of the table may have one
-    /// key in the map.
+    /// Creates a reconciler that queues the records after `start`. `shares_keys` says whether several rows of
+    /// the table may have one key in the map.
     pub fn new(mapping: &Mapping, start: Offset, shares_keys: bool, buffer: B) -> Self {
         let holds_updates = mapping.is_put() && mapping.reader_of(Part::Id).is_none();
         Reconciler {
@@ -76,37 +97,42 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
         }
     }
 
-    /// Takes an insert. Like all methods, it fails only if the buffer does.
+    /// Handles the insert of a row.
     pub fn insert<C: TupleChange<Item = I>>(&mut self, change: &C, new: &C::Tuple) -> io::Result<()> {
         let item = change.insert(new);
+
         let needs_key = !self.deletes.is_drained() || self.holds_inserts || self.shares_keys;
         if needs_key && let Some(key) = change.written_key(&item, new, None) {
-            // An insert that a snapshot applies cancels a delete too, which would remove the snapshot's row.
-            let number = self.shares_keys.then_some(change.number());
-            self.deletes.cancel(&key, change.row_id(new, None), number)?;
+            // Even an insert that is left to a snapshot cancels a held delete, which would otherwise remove
+            // the snapshot's row.
+            let remembered_change = self.shares_keys.then_some(change.number());
+            self.deletes.cancel(&key, change.row_id(new, None), remembered_change)?;
+
             if self.holds_inserts && !is_dropped(&item) {
                 self.queue.versions.hold(key, item.offset(), Transition::Enter);
             }
         }
+
         self.emit(change, [None, Some(item)]);
         Ok(())
     }
 
-    /// Takes an update. `old` is absent if the table discloses only changed keys, and the key is the same.
+    /// Handles the update of a row. `old` is absent if the table discloses only changed keys, and the key is
+    /// the same.
     pub fn update<C: TupleChange<Item = I>>(
         &mut self,
         change: &C,
         old: Option<&C::Tuple>,
         new: &C::Tuple,
     ) -> io::Result<()> {
-        let [removal, mut write] = change.update(old, new);
-        if self
-            .returns_incomplete(removal.as_ref().and_then(I::effect), write.as_ref().and_then(I::effect))?
-        {
+        let [mut removal, mut write] = change.update(old, new);
+        if self.returns_incomplete(removal.as_ref(), write.as_ref())? {
             write = Some(change.refusal(old, new, incomplete_return()));
         }
+
         let transition = match &write {
             Some(item) if is_dropped(item) => Transition::Filter,
+            // The mapping makes a put only of a row that enters `where`. Other updates are replacements.
             Some(item) if matches!(item.effect(), Some(Decoded { op: RecordOp::Put(_), .. })) => {
                 Transition::Enter
             }
@@ -114,17 +140,25 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
             _ => Transition::Update,
         };
 
-        // A row that gets another key leaves the old one at once, so that the map does not have it twice.
-        let waits_for_commit = write.is_none();
+        // A change that is left to a snapshot must not even hold a removal for later.
+        if !change.is_applied() {
+            removal = None;
+        }
+
+        // A row that gets another key leaves the old one at once, so that the map does not have it twice. A
+        // row that leaves `where` has no write, and its removal waits like a delete.
+        let timing = if write.is_some() { RemovalTiming::Immediately } else { RemovalTiming::AtCommit };
         let old_row = change.row_id(old.unwrap_or(new), None);
-        let removal =
-            self.vacate(change, old_row, removal.filter(|_| change.is_applied()), waits_for_commit)?;
+        let removal = self.vacate(change, old_row, removal, timing)?;
 
         if let Some(item) = &write {
             if let Some(key) = change.written_key(item, new, old) {
-                let number =
-                    (self.shares_keys && transition == Transition::Arrive).then_some(change.number());
-                self.deletes.cancel(&key, change.row_id(new, old), number)?;
+                // A row that arrives at a shared key may take it from another row, whose later delete must
+                // then leave it alone.
+                let may_take_over = self.shares_keys && transition == Transition::Arrive;
+                let remembered_change = may_take_over.then_some(change.number());
+                self.deletes.cancel(&key, change.row_id(new, old), remembered_change)?;
+
                 if self.holds_updates {
                     self.queue.versions.hold(key, item.offset(), transition);
                 }
@@ -132,73 +166,98 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
                 && transition == Transition::Filter
                 && let Some(key) = change.key(new, old)
             {
-                // The update has no record. Still, a row that its own transaction takes out of `where` again
-                // is no event.
+                // The update itself writes nothing. But if this transaction has brought the row into `where`,
+                // and now takes it out again, that earlier write must not become an event.
                 self.queue.versions.hold(key, item.offset(), transition);
             }
         }
+
         self.emit(change, [removal, write]);
         Ok(())
     }
 
-    /// Takes a delete.
+    /// Handles the delete of a row.
     pub fn delete<C: TupleChange<Item = I>>(&mut self, change: &C, old: &C::Tuple) -> io::Result<()> {
         let [removal, dropped] = change.delete(old);
-        let removal = self.vacate(change, change.row_id(old, None), removal, true)?;
+        let removal = self.vacate(change, change.row_id(old, None), removal, RemovalTiming::AtCommit)?;
         self.emit(change, [removal, dropped]);
         Ok(())
     }
 
-    /// Turns the next deletes of a committed transaction into records. Returns whether none is left.
+    /// Turns the next held deletes of a committed transaction into records. Returns whether none is left.
     pub fn release_deletes(&mut self, commit_lsn: u64) -> io::Result<bool> {
         for _ in 0..RELEASED_DELETES {
             if self.deletes.is_drained() {
                 self.deletes.clear();
                 return Ok(true);
             }
-            let Some((Cause { change, removal }, key)) = self.deletes.pop()? else { continue };
-            let removal =
-                Decoded { is_filtered: removal == Removal::Filter, ..Decoded::new(key, RecordOp::Remove) };
-            self.queue.push(I::without_original(position::held_offset(commit_lsn, change), removal));
+
+            // Skip a key whose delete a later write has cancelled.
+            let Some((cause, key)) = self.deletes.pop()? else { continue };
+
+            let is_filtered = cause.removal == Removal::Filter;
+            let removal = Decoded { is_filtered, ..Decoded::new(key, RecordOp::Remove) };
+            let offset = position::held_offset(commit_lsn, cause.change);
+            self.queue.push(I::without_original(offset, removal));
         }
         Ok(false)
     }
 
-    /// Whether an update leaves out a value that may have changed while this transaction had the row outside
-    /// `where`.
-    fn returns_incomplete(&self, removal: Option<&Decoded>, write: Option<&Decoded>) -> io::Result<bool> {
-        let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write else { return Ok(false) };
-        let old_key = removal.map_or(key, |removal| &removal.key);
-        Ok(!new.unchanged.is_empty() && self.deletes.held(old_key)? == Some(Removal::Filter))
+    /// Whether an update brings back a row that this transaction took out of `where`, and leaves out a large
+    /// value as unchanged.
+    ///
+    /// The removal of that row is still held, so the map has the row and would keep its stored value. But the
+    /// value may have changed while the row was outside `where`, by an update that was dropped.
+    fn returns_incomplete(&self, removal: Option<&I>, write: Option<&I>) -> io::Result<bool> {
+        let Some(Decoded { key, op: RecordOp::Replace(new), .. }) = write.and_then(I::effect) else {
+            return Ok(false);
+        };
+        if new.unchanged.is_empty() {
+            return Ok(false);
+        }
+
+        let old_key = match removal.and_then(I::effect) {
+            Some(removal) => &removal.key,
+            None => key,
+        };
+        Ok(self.deletes.held(old_key)? == Some(Removal::Filter))
     }
 
-    /// Takes a row from its key. Returns the removal, unless that waits for the commit, or another row has
-    /// the key by now.
+    /// Notes that `row` gives up its key in the map, by the record `removal`. Returns that record if it is to
+    /// be sent now, and `None` if it waits for the commit or another row has the key by now.
     fn vacate(
         &mut self,
         change: &impl TupleChange,
         row: RowId,
         removal: Option<I>,
-        waits_for_commit: bool,
+        timing: RemovalTiming,
     ) -> io::Result<Option<I>> {
+        // A dead letter has no key, and is passed on as it is.
         let Some(Decoded { key, is_filtered, .. }) = removal.as_ref().and_then(I::effect) else {
             return Ok(removal);
         };
+
+        let waits_for_commit = timing == RemovalTiming::AtCommit;
         let cause = Cause {
             change: change.number(),
             removal: if *is_filtered { Removal::Filter } else { Removal::Delete },
         };
         let had_key = self.deletes.vacate(key, row, waits_for_commit.then_some(cause))?;
 
+        // This ends the row's run of versions: later writes of the key do not supersede the earlier ones.
         let transition = if *is_filtered && had_key { Transition::Filter } else { Transition::Leave };
         self.queue.versions.hold(key.clone(), change.offset(Step::Remove), transition);
+
         if had_key && !waits_for_commit { Ok(removal) } else { Ok(None) }
     }
 
-    /// Queues the records of a change, unless it is left to a snapshot.
+    /// Queues the records of a change, unless the change is left to a snapshot of the table.
     fn emit(&mut self, change: &impl TupleChange, items: [Option<I>; 2]) {
-        if change.is_applied() {
-            items.into_iter().flatten().for_each(|item| self.queue.push(item));
+        if !change.is_applied() {
+            return;
+        }
+        for item in items.into_iter().flatten() {
+            self.queue.push(item);
         }
     }
 }
@@ -208,6 +267,7 @@ fn is_dropped(item: &impl Mapped) -> bool {
     matches!(item.decoded(), Ok(None | Some(Decoded { is_filtered: true, .. })))
 }
 
+/// The error for an update that [`Reconciler::returns_incomplete`] has found.
 fn incomplete_return() -> Error {
     Error::invalid("the update leaves out a large value that may have changed outside `where`")
         .hint("`embergrid connector retry` reads the row again; `REPLICA IDENTITY FULL` prevents this")

@@ -1,5 +1,9 @@
-//! The output queue of a replication stream. It skips the records that were read before, and keeps those of
-//! held [`Versions`].
+//! The queue between the reconciler, which turns the changes of a replication stream into records, and the
+//! source that sends them to the map.
+//!
+//! It skips the records that were read before, since a stream starts again at the beginning of a transaction.
+//! It also holds back the records whose values a later change of their transaction may still replace: see
+//! [`Versions`].
 
 use embergrid_types::Offset;
 
@@ -7,12 +11,12 @@ use super::{Mapped, versions::Versions};
 
 /// The records that were decoded and not yet taken.
 pub struct Queue<I> {
-    /// In the order of their offsets. The last ones may not be final.
+    /// The records, in the order of their offsets. Those from the first held version on are not final.
     pub items: Vec<I>,
     pub(super) versions: Versions,
-    /// The records up to here were read before.
+    /// The records up to this offset were read before the queue was created.
     start: Offset,
-    /// The stream has no further records up to here.
+    /// The stream has been read up to this offset, and has no further records up to there.
     pub reached: Offset,
 }
 
@@ -35,23 +39,28 @@ impl<I: Mapped> Queue<I> {
         self.reached = self.reached.max(offset);
     }
 
-    /// Counts a change of this size. Returns whether the held versions have waited for too many, and must be
-    /// released first.
+    /// Counts a change of this size. Returns whether the held versions have waited for too many changes or
+    /// bytes, so that the caller must release them before it handles this one.
     pub fn count_change(&mut self, bytes: usize) -> bool {
         self.versions.count(bytes)
     }
 
-    /// Makes the held versions final.
+    /// Makes the held versions final. This is due at the commit of their transaction at the latest.
     pub fn release_versions(&mut self) {
         self.versions.release(&mut self.items);
     }
 
-    /// Takes the records that are final, and the offset up to which there are no others.
+    /// Takes the records that are final. Also returns the offset up to which the caller now has all records.
     pub fn take(&mut self) -> (Vec<I>, Offset) {
-        let Some(first) = self.versions.first() else {
+        let Some(first_held) = self.versions.first() else {
             return (std::mem::take(&mut self.items), self.reached);
         };
-        let ready = self.items.partition_point(|item| item.offset() < first);
-        (self.items.drain(..ready).collect(), self.start.max(Offset { minor: first.minor - 1, ..first }))
+
+        let final_count = self.items.partition_point(|item| item.offset() < first_held);
+        let final_items = self.items.drain(..final_count).collect();
+
+        // If the stream has started again within a transaction, the first held version may be before `start`.
+        let before_held = Offset { minor: first_held.minor - 1, ..first_held };
+        (final_items, self.start.max(before_held))
     }
 }

@@ -1,8 +1,14 @@
-//! The row versions of a transaction, held back until its commit, so that windows, models and rules see only
-//! committed values.
+//! The row versions of an upstream transaction, held back until its commit, so that rolling windows, models
+//! and rules see only committed values.
 //!
-//! Each version takes the values of its row's last one, and stays a record. So no offset depends on what was
-//! held.
+//! A transaction may insert an order with a total of 0, and then update the total. No reader of the table
+//! ever sees the 0, so the map must not score it either. Each change of a row therefore leaves a [`Version`]
+//! here, while its record waits in the queue. At the commit, all records of one row get the values of the
+//! last.
+//!
+//! The earlier records are rewritten and not merged away, so that no offset depends on what was held. To
+//! bound the memory, a large transaction is released in parts, and its rows may then show intermediate
+//! values.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, Offset};
@@ -10,17 +16,19 @@ use embergrid_types::{Key, Offset};
 use super::Mapped;
 use crate::{mapping::Decoded, partition::RecordOp};
 
-/// The most changes, and their bytes, for which a record waits.
+/// The most changes for which a record waits.
 const MAX_CHANGES: usize = 1024;
+/// The most bytes of changes for which a record waits.
 const MAX_BYTES: usize = 1 << 20;
 
-/// The effect of a change on one key.
+/// The effect of a change on one key of the map. `where` is the source's filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transition {
     /// A row is inserted, or enters `where`.
     Enter,
     /// A row comes from another key.
     Arrive,
+    /// The row gets new values, and keeps its key.
     Update,
     /// The row leaves `where`.
     Filter,
@@ -28,8 +36,17 @@ pub(super) enum Transition {
     Leave,
 }
 
+impl Transition {
+    /// Whether the key has no row afterwards.
+    fn vacates_key(self) -> bool {
+        matches!(self, Transition::Filter | Transition::Leave)
+    }
+}
+
+/// One change of one key.
 struct Version {
     key: Key,
+    /// The offset of the change's record, if the queue has one.
     offset: Offset,
     transition: Transition,
 }
@@ -37,84 +54,117 @@ struct Version {
 /// The versions of the present transaction that a later change may still supersede.
 #[derive(Default)]
 pub(super) struct Versions {
+    /// The versions, in the order of their offsets.
     held: Vec<Version>,
+    /// The number of changes since the first held version.
     changes: usize,
+    /// The total size of those changes.
     bytes: usize,
 }
 
 impl Versions {
-    /// Counts a change, from the first held one on. Returns whether a release is due.
+    /// Counts a change of this size against the limits. Returns whether a release is due.
     pub(super) fn count(&mut self, bytes: usize) -> bool {
         if !self.held.is_empty() {
-            (self.changes, self.bytes) = (self.changes + 1, self.bytes + bytes);
+            self.changes += 1;
+            self.bytes += bytes;
         }
         self.changes > MAX_CHANGES || self.bytes > MAX_BYTES
     }
 
+    /// Notes a change of a key. The record at `offset` and all later ones wait until the next release.
     pub(super) fn hold(&mut self, key: Key, offset: Offset, transition: Transition) {
-        if !self.held.is_empty() || !matches!(transition, Transition::Filter | Transition::Leave) {
-            self.held.push(Version { key, offset, transition });
+        // A removal matters only to the earlier versions of its row. Without any, nothing has to wait for it.
+        if self.held.is_empty() && transition.vacates_key() {
+            return;
         }
+        self.held.push(Version { key, offset, transition });
     }
 
-    /// The offset from which on records have to wait.
+    /// The offset of the first record that has to wait.
     pub(super) fn first(&self) -> Option<Offset> {
         self.held.first().map(|version| version.offset)
     }
 
-    /// Makes the held records among `items` final.
+    /// Gives the held records their final values. `items` are the queued records, in the order of their
+    /// offsets.
     pub(super) fn release(&mut self, items: &mut [impl Mapped]) {
+        // A transaction that only inserts has one version of each row, and needs no sorting.
         let has_later_versions = self.held.iter().any(|version| version.transition != Transition::Enter);
         if has_later_versions && !Mutant::SendsUncommittedVersions.is_on() {
+            // The sort is stable, so the versions of each key stay in the order of their changes.
             self.held.sort_by(|one, other| one.key.cmp(&other.key));
-            for row in self.held.chunk_by(is_same_row).filter(|row| row.len() > 1) {
-                settle(row, items);
+            for versions in self.held.chunk_by(is_same_row) {
+                if versions.len() > 1 {
+                    settle(versions, items);
+                }
             }
         }
+
         self.held.clear();
-        (self.changes, self.bytes) = (0, 0);
+        self.changes = 0;
+        self.bytes = 0;
     }
 }
 
+/// Whether two consecutive versions belong to one row. If a key is deleted and inserted again, they do not.
 fn is_same_row(earlier: &Version, later: &Version) -> bool {
     earlier.key == later.key
-        && !matches!(earlier.transition, Transition::Filter | Transition::Leave)
+        && !earlier.transition.vacates_key()
         && matches!(later.transition, Transition::Update | Transition::Filter)
 }
 
-/// Gives the versions of one row the values of the last whole one, or drops them if no commit shows the row
-/// within `where`.
-fn settle(row: &[Version], items: &mut [impl Mapped]) {
+/// Gives the records of one row's `versions` the values of the last one that has the whole row. Any later
+/// records stay as they are.
+fn settle(versions: &[Version], items: &mut [impl Mapped]) {
+    // If the row enters `where` and leaves it again, no commit shows it within `where`. Its records are then
+    // dropped.
     let is_hidden = matches!(
-        row,
+        versions,
         [Version { transition: Transition::Enter, .. }, .., Version { transition: Transition::Filter, .. }]
     );
-    let mut last = None;
-    // A record at the offset of a `Filter` is the removal from a former key.
-    for version in row.iter().rev().filter(|version| version.transition != Transition::Filter) {
-        let Ok(at) = items.binary_search_by_key(&version.offset, Mapped::offset) else { continue };
-        let item = &mut items[at];
-        let own = item.effect();
+
+    let mut last_whole: Option<Decoded> = None;
+    for version in versions.iter().rev() {
+        // A `Filter` version has no row to rewrite. A record at its offset, which may bring the labels of an
+        // event, stays as it is.
+        if version.transition == Transition::Filter {
+            continue;
+        }
+        // The queue lacks a record that was read before, or whose change is left to a snapshot.
+        let Ok(index) = items.binary_search_by_key(&version.offset, Mapped::offset) else { continue };
+        let item = &mut items[index];
+
         if is_hidden {
             item.set_decoded(None);
-        } else if let Some(last) = &last {
-            if let Some(amended) = amended(own, version.transition, last) {
+        } else if let Some(last) = &last_whole {
+            if let Some(amended) = amended(item.effect(), version.transition, last) {
                 item.set_decoded(Some(amended));
             }
-        } else {
-            last = own
-                .filter(|own| matches!(&own.op, RecordOp::Replace(new) if new.unchanged.is_empty()))
-                .cloned();
+        } else if let Some(own) = item.effect()
+            && replaces_whole_row(own)
+        {
+            last_whole = Some(own.clone());
         }
     }
 }
 
-/// A version's own operation, with the values of `last`. `own` is none for a dead letter.
+/// Whether a write is an upstream update that leaves out no value as unchanged.
+fn replaces_whole_row(write: &Decoded) -> bool {
+    matches!(&write.op, RecordOp::Replace(new) if new.unchanged.is_empty())
+}
+
+/// The write of an earlier version, with its own kind of operation but the values of `last`. `None` if the
+/// record stays as it is.
+///
+/// `own` is the version's write, or `None` if its values were refused. Those values were never committed, so
+/// the `transition` then supplies the operation, and the record is no longer refused.
 fn amended(own: Option<&Decoded>, transition: Transition, last: &Decoded) -> Option<Decoded> {
     let row = last.op.row()?.clone();
     let op = match (own.map(|own| own.op.clone()), transition) {
         (Some(RecordOp::Replace(mut replacement)), _) => {
-            (replacement.row, replacement.unchanged) = (row, Vec::new());
+            replacement.row = row;
+            replacement.unchanged = Vec::new();
             RecordOp::Replace(replacement)
         }
         (_, Transition::Enter) => RecordOp::Put(row),
@@ -172,7 +222,9 @@ mod tests {
             let decoded = if row == "!" { Err(Error::invalid("bad")) } else { Ok(Some(decoded)) };
             items.push(Item { offset, decoded });
         }
+
         versions.release(&mut items);
+
         let shown = items.into_iter().map(|item| match item.decoded {
             Ok(Some(Decoded { op: RecordOp::Put(row), .. })) => format!("+{}", row.escape_ascii()),
             Ok(Some(Decoded { op, .. })) => op.row().unwrap().escape_ascii().to_string(),

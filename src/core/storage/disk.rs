@@ -1,4 +1,7 @@
-//! The file system interface of the storage: one directory.
+//! The storage's interface to the file system: one directory, and the names of the files in it.
+//!
+//! The storage does no I/O of its own. A node implements [`Disk`] with real files, and the simulator with a
+//! model that can lose power and damage files.
 
 use std::{fmt, io};
 
@@ -7,15 +10,15 @@ use embergrid_types::{Error, PartitionId};
 /// A file of the storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum File {
-    /// Names the others.
+    /// The list of the segments and snapshots that must exist.
     Manifest,
-    /// A part of the log, by number.
+    /// A part of the write-ahead log, by number.
     Segment(u32),
     /// The last snapshot of a partition.
     Snapshot(PartitionId),
-    /// The manifest that is being written.
+    /// The manifest that is being written. It is renamed when it is complete.
     NextManifest,
-    /// The snapshot that is being written.
+    /// The snapshot that is being written. It is renamed when it is complete.
     NextSnapshot,
     /// The synced end of the log. It is stored outside the directory, so that it also exposes an old copy of
     /// the whole directory.
@@ -38,9 +41,10 @@ pub trait Disk: Send + Sync {
     fn list(&self) -> io::Result<Vec<(File, u64)>>;
     /// Creates an empty file, replacing any of that name.
     fn create(&self, file: File) -> io::Result<()>;
-    /// Writes to a file that this process has created. After an error a part may be written.
+    /// Writes to a file that this process has created. After an error, some of the bytes may have been
+    /// written.
     fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Reads exactly so many bytes.
+    /// Reads exactly `length` bytes.
     fn read(&self, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>>;
     /// Syncs the file's content to the device (`fsync`).
     fn sync(&self, file: File) -> io::Result<()>;
@@ -57,7 +61,8 @@ pub trait Disk: Send + Sync {
 }
 
 impl File {
-    /// The finished file of this name.
+    /// Parses the name of a manifest, a segment or a snapshot. Returns `None` for any other name, including
+    /// those of unfinished files.
     pub fn parse(name: &str) -> Option<File> {
         match name.split_once('.') {
             None if name == "manifest" => Some(File::Manifest),
@@ -69,11 +74,14 @@ impl File {
 
     /// Its number, if it is a segment.
     pub(super) fn segment(self) -> Option<u32> {
-        if let File::Segment(number) = self { Some(number) } else { None }
+        match self {
+            File::Segment(number) => Some(number),
+            _ => None,
+        }
     }
 
-    /// Its path, as messages show it.
-    pub(super) fn on(self, disk: &dyn Disk) -> String {
+    /// Describes the file for a message, with its full path.
+    pub(super) fn describe(self, disk: &dyn Disk) -> String {
         format!("the file `{}/{self}`", disk.path())
     }
 }
@@ -97,6 +105,7 @@ pub(super) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// The error for the operator after an I/O error in the directory.
 pub(super) fn unusable(disk: &dyn Disk, error: &io::Error) -> Error {
     Error::unavailable(format!("the directory `{}` cannot be used: {error}", disk.path()))
         .hint("check the disk, its free space and that this user may write there; then start the node again")

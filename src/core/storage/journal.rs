@@ -1,4 +1,9 @@
-//! Connects one worker with the log: its writes go in, and its receipts come back.
+//! Connects one worker with the node's write-ahead log.
+//!
+//! The worker's replicas ask for [`DiskWrite`]s, and acknowledge an entry only when a [`Receipt`] says that
+//! the log has it. In every tick, [`Journal::commit`] appends their records with one write, and hands back
+//! the receipts whose records are durable by now. Work that would wait for the disk, such as saving a
+//! snapshot, becomes a [`Task`] for another thread.
 
 use std::{collections::VecDeque, io, sync::Arc};
 
@@ -14,28 +19,32 @@ use crate::{
 pub struct Journal {
     storage: Arc<Storage>,
     open: OpenWrites,
-    /// Filled and emptied within a call; kept for its capacity.
+    /// A scratch buffer that is empty between calls, and kept for its capacity.
     writes: Vec<(PartitionId, DiskWrite)>,
 }
 
 /// The writes that are not done yet.
 #[derive(Default)]
 struct OpenWrites {
-    /// Receipts, each with the end of the records that it is for.
+    /// The receipts that are due once the log is durable up to their address, in the order of these
+    /// addresses.
     waiting: VecDeque<(Lsn, PartitionId, Receipt)>,
+    /// The tasks that the caller has not taken yet.
     tasks: Vec<Task>,
 }
 
 impl Journal {
-    /// A handle through which nothing was written yet.
+    /// Creates a handle for one worker.
     pub fn new(storage: Arc<Storage>) -> Self {
         Journal { storage, open: OpenWrites::default(), writes: Vec::new() }
     }
 
-    /// Logs what the worker has appended, with one write, and hands it the receipts that are due. True if
-    /// there were any: the worker may have more to do then. Call it before [`Worker::flush`].
+    /// Logs what the worker has appended, with one write, and hands it the receipts that are due. Returns
+    /// true if there were any, in which case the worker may have more to do. Call it before
+    /// [`Worker::flush`].
     pub fn commit(&mut self, now: Now, worker: &mut Worker, effects: &mut Vec<Effect>) -> bool {
         self.write(worker);
+
         let durable = self.storage.durable();
         let due = self.open.waiting.partition_point(|(end, ..)| *end <= durable);
         for (_, partition, receipt) in self.open.waiting.drain(..due) {
@@ -57,12 +66,16 @@ impl Journal {
         worker: &mut Worker,
         effects: &mut Vec<Effect>,
     ) {
-        // It must have exactly the entries that the chain has. A core that has appended some since its last
-        // tick is due.
+        // The snapshot must have exactly the entries that the log has, so all writes are logged first. A
+        // replica that has appended entries since its last tick has a deadline that is due, so the tick lets
+        // `write` find it.
         worker.handle(now, Input::Tick, effects);
         self.write(worker);
-        if let Some(snapshot) = worker.snapshot(partition) {
-            self.open.tasks.extend(Task::save(&mut self.storage.log.lock(), partition, snapshot, None));
+
+        if let Some(snapshot) = worker.snapshot(partition)
+            && let Some(task) = Task::save(&mut self.storage.log.lock(), partition, snapshot, None)
+        {
+            self.open.tasks.push(task);
         }
     }
 
@@ -71,11 +84,13 @@ impl Journal {
         self.open.tasks.drain(..)
     }
 
+    /// Appends the worker's writes to the log, and passes them to the operating system.
     fn write(&mut self, worker: &mut Worker) {
         worker.take_writes(&mut self.writes);
         if self.writes.is_empty() {
             return;
         }
+
         let mut log = self.storage.log.lock();
         for (partition, write) in self.writes.drain(..) {
             self.storage.check(self.open.append(&mut log, partition, write));
@@ -85,6 +100,7 @@ impl Journal {
 }
 
 impl OpenWrites {
+    /// Carries out one write as far as that needs no I/O, and queues the rest.
     fn append(&mut self, log: &mut Log, partition: PartitionId, write: DiskWrite) -> io::Result<()> {
         let OpenWrites { waiting, tasks } = self;
         match write {
@@ -94,12 +110,15 @@ impl OpenWrites {
             DiskWrite::Committed(seq) => log.append(partition, &Logged::Committed(seq))?,
             DiskWrite::Purged(purge) => log.slot(partition).purged = purge,
             DiskWrite::Begin(start) => {
+                // The chain starts from an empty replica, so an older snapshot is obsolete.
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));
             }
             DiskWrite::Anchor => log.append(partition, &Logged::Anchor)?,
             DiskWrite::Save { snapshot, receipt } => {
-                tasks.extend(Task::save(log, partition, *snapshot, Some(receipt)));
+                if let Some(task) = Task::save(log, partition, *snapshot, Some(receipt)) {
+                    tasks.push(task);
+                }
             }
             DiskWrite::Discard => {
                 log.append(partition, &Logged::Discard)?;

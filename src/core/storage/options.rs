@@ -6,23 +6,23 @@ use embergrid_types::NodeId;
 /// Settings of the storage, and the node that owns it.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The node.
+    /// The node that owns the files.
     pub node: NodeId,
-    /// Changes when the machine restarts, and so loses what was not synced. None if the system does not tell.
+    /// The id of the machine's current boot. If it has changed, unsynced writes may be lost. `None` if the
+    /// system does not provide one.
     pub boot: Option<String>,
-    /// When entries may be acknowledged.
+    /// The durability mode, which says whether entries are synced before they are acknowledged.
     pub durability: Durability,
-    /// The length at which a segment is sealed.
+    /// The length at which a segment of the log is sealed, and the next one begins.
     pub segment_bytes: u64,
-    /// The log that recovery has to read may grow to this, or to twice the snapshots, before they are
-    /// renewed.
+    /// Snapshots are renewed when the log that recovery would read exceeds both this and twice their size.
     pub recovery_bytes: u64,
-    /// The retention of older segments for subscriptions, in milliseconds.
+    /// The time for which segments that recovery no longer needs are kept for subscriptions, in milliseconds.
     pub retain_ms: i64,
-    /// They are deleted sooner while the log is longer than this.
+    /// Such segments are deleted sooner while the log is longer than this.
     pub retain_bytes: u64,
-    /// The time after its sealing for which a purge spares a segment, in milliseconds.
+    /// The time after its sealing for which a purge of erased data spares a segment, in milliseconds.
     pub purge_grace_ms: u64,
-    /// Writes of rows are refused while less than this is free.
+    /// Writes of rows are refused while the disk has less free space than this.
     pub reserve_bytes: u64,
 }

@@ -1,4 +1,10 @@
-//! Purges on disk (protocol rule 96).
+//! Purges on disk: deleting the log segments and snapshots that may still contain erased data (protocol rule
+//! 96).
+//!
+//! A purge is identified by the catalog version that *begins* it. Every log entry carries its catalog
+//! version, so the entries of lower versions have to go. At first, a node only seals its open segment. After
+//! a grace period, in which subscribers can read on, the purge is *enforced*: the node renews its older
+//! snapshots, and deletes the log up to the last segment with such an entry.
 //!
 //! The manifest records the age of each file's contents, as a catalog version. All work follows from
 //! comparing that with the catalog, so a purge needs no record of its progress, and goes on after a restart.
@@ -9,9 +15,9 @@ use embergrid_types::{CatalogVersion, PartitionId, Timestamp};
 
 use super::{File, Storage};
 
-/// The lowest catalog version of no entries.
+/// The lowest catalog version in a segment without entries. No purge is later.
 pub(super) const NO_ENTRY: CatalogVersion = CatalogVersion(u64::MAX);
-/// Rate limit: purges seal at most so many segments in a grace period.
+/// Rate limit: the most segments that purges seal within one grace period.
 const SEALS_PER_GRACE: u64 = 16;
 
 /// The end of the purged part of the log.
@@ -26,13 +32,13 @@ pub(super) struct Horizon {
 /// The progress of a purge on one disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PurgeProgress {
-    /// No file has data from before it.
+    /// No file has data from before the purge.
     Done,
     /// Some files have yet to be replaced or deleted.
     Pending,
-    /// The same, and a snapshot does not fit on the disk.
+    /// The purge is unfinished, and a snapshot does not fit on the disk.
     LacksSpace,
-    /// The same, and the files of a damaged partition are kept for its repair (rule 45).
+    /// The purge is unfinished, and the files of a damaged partition are kept for its repair (rule 45).
     Damaged,
 }
 
@@ -49,66 +55,94 @@ impl Storage {
         if self.manifest.lock().held.is_empty() { PurgeProgress::Pending } else { PurgeProgress::Damaged }
     }
 
-    /// Goes by the directory, so a file that the manifest does not know counts as old.
+    /// Whether no data from before a purge is on the disk, or about to be written to it.
     fn has_purged(&self, purge: CatalogVersion) -> io::Result<bool> {
         let log = self.log.lock();
-        if log.oldest < purge || log.slots.iter().any(|slot| slot.saving > 0 && slot.saving_purged < purge) {
+        let is_saving_old_snapshot =
+            log.slots.iter().any(|slot| slot.saving > 0 && slot.saving_purged < purge);
+        if log.oldest < purge || is_saving_old_snapshot {
             return Ok(false);
         }
-        let open = log.written.segment();
+        let open_segment = log.written.segment();
         drop(log);
+
+        // The directory is listed, so that a file which the manifest does not know counts as old.
         let manifest = self.manifest.lock().clone();
-        let is_purged = self.disk.list()?.iter().all(|(file, _)| match file {
-            File::Segment(number) if *number != open => {
-                manifest.segments.get(number).copied().flatten().is_some_and(|sealed| sealed.oldest >= purge)
+        for (file, _) in self.disk.list()? {
+            let is_purged = match file {
+                File::Segment(number) if number != open_segment => {
+                    let sealed = manifest.segments.get(&number).copied().flatten();
+                    sealed.is_some_and(|sealed| sealed.oldest >= purge)
+                }
+                File::Snapshot(partition) => {
+                    manifest.snapshots.get(&partition).is_some_and(|saved| saved.purged >= purge)
+                }
+                _ => true,
+            };
+            if !is_purged {
+                return Ok(false);
             }
-            File::Snapshot(of) => manifest.snapshots.get(of).is_some_and(|saved| saved.purged >= purge),
-            _ => true,
-        });
-        if is_purged {
-            // A loss of power must not bring a deleted file back.
-            self.disk.sync_directory()?;
         }
-        Ok(is_purged)
+
+        // A loss of power must not bring a deleted file back.
+        self.disk.sync_directory()?;
+        Ok(true)
     }
 
-    /// Whether the open segment is to be sealed because a purge will delete it. Subscribers keep the entries
-    /// that follow.
+    /// Whether to seal the open segment because the purge that has `begun` will delete it. Later entries then
+    /// go to a segment that stays, so subscribers do not lose them.
     pub(super) fn seals_for_purge(&self, begun: CatalogVersion, now: Timestamp) -> bool {
         if self.log.lock().oldest >= begun {
             return false;
         }
-        let last = self.manifest.lock().segments.values().flatten().next_back().copied();
-        last.is_none_or(|last| has_passed(self.options.purge_grace_ms / SEALS_PER_GRACE, last.at, now))
+
+        let last_sealed = self.manifest.lock().segments.values().flatten().next_back().copied();
+        let min_interval_ms = self.options.purge_grace_ms / SEALS_PER_GRACE;
+        last_sealed.is_none_or(|sealed| has_passed(min_interval_ms, sealed.at, now))
     }
 
-    /// Finds the segments to purge. One that got old entries late, as for a learner, also has recent entries
-    /// of other partitions, so each has a grace period of its own.
+    /// Moves the end of the purged part of the log, for the last purge that is enforced.
     pub(super) fn advance_horizon(&self, enforced: CatalogVersion, now: Timestamp) -> io::Result<()> {
-        let last = self.manifest.lock().segments.iter().rev().find_map(|(number, sealed)| {
-            let old = sealed.filter(|sealed| sealed.oldest < enforced)?;
-            has_passed(self.options.purge_grace_ms, old.at, now).then_some(*number)
-        });
-        self.log.lock().horizon = Horizon { version: enforced, segment: last.unwrap_or(0) };
+        // Segments count from 1, so 0 purges none.
+        let segment = self.last_segment_to_purge(enforced, now).unwrap_or(0);
+        self.log.lock().horizon = Horizon { version: enforced, segment };
         self.amend(|manifest| manifest.enforced = manifest.enforced.max(enforced))
     }
 
-    /// The oldest snapshot that lacks a purge which its replica has applied.
+    /// The newest segment that has an entry from before the purge, and whose own grace period is over.
+    ///
+    /// A segment may get old entries late, as when a new replica receives its primary's log. It then also has
+    /// recent entries of other partitions, so its grace period counts from its sealing.
+    fn last_segment_to_purge(&self, enforced: CatalogVersion, now: Timestamp) -> Option<u32> {
+        let manifest = self.manifest.lock();
+        for (number, sealed) in manifest.segments.iter().rev() {
+            if let Some(sealed) = sealed
+                && sealed.oldest < enforced
+                && has_passed(self.options.purge_grace_ms, sealed.at, now)
+            {
+                return Some(*number);
+            }
+        }
+        None
+    }
+
+    /// The partition with the oldest snapshot that lacks a purge which its replica has applied. `applied` has
+    /// the last purge of each replica.
     pub(super) fn unpurged_snapshot(
         &self,
         applied: Vec<(PartitionId, CatalogVersion)>,
     ) -> Option<PartitionId> {
         let manifest = self.manifest.lock();
         let outdated = applied.into_iter().filter_map(|(partition, purge)| {
-            let saved = manifest.snapshots.get(&partition).filter(|saved| saved.purged < purge)?;
-            Some((saved.cut, partition))
+            let saved = manifest.snapshots.get(&partition)?;
+            (saved.purged < purge).then_some((saved.cut, partition))
         });
         outdated.min().map(|(_, partition)| partition)
     }
 }
 
-/// Whether so many milliseconds have passed. A purge does not wait for a clock that is unknown, or was set
-/// back.
-fn has_passed(ms: u64, since: Timestamp, now: Timestamp) -> bool {
-    now == Timestamp::UNKNOWN || now.0.abs_diff(since.0) >= ms
+/// Whether `duration_ms` have passed since a time. This is also true if the time is unknown or was set back
+/// by that much, so that a purge does not wait for the clock.
+fn has_passed(duration_ms: u64, since: Timestamp, now: Timestamp) -> bool {
+    now == Timestamp::UNKNOWN || now.0.abs_diff(since.0) >= duration_ms
 }

@@ -1,4 +1,5 @@
-//! The framing of all files: records with checksums.
+//! The framing of all files of the storage: records with checksums. The sizes are in bytes, and the numbers
+//! of the header are little-endian.
 //!
 //! ```text
 //! header checksum (4)   XXH3 of the next three fields
@@ -9,8 +10,11 @@
 //! body checksum (4)     XXH3
 //! ```
 //!
+//! A *chain* is the list of one partition's records in the log, which all partitions of a node share.
+//!
 //! Both checksums are seeded with the record's own address, so a record is valid only at that address. The
-//! header has its own, so that a damaged body is known to be of one partition.
+//! header has a checksum of its own, so that recovery knows the partition of a damaged body, and the other
+//! partitions are not affected.
 
 use std::io;
 
@@ -24,7 +28,8 @@ use super::{Disk, File};
 pub(super) const HEADER_BYTES: usize = 18;
 const SUM_BYTES: usize = 4;
 
-/// A log sequence number: the segment in the upper half, the offset in the lower. Segments count from 1.
+/// A log sequence number, which is the address of a record in the log: the segment in the upper 32 bits, the
+/// byte offset in the lower ones. Segments count from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Lsn(pub(super) u64);
 
@@ -53,7 +58,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// For the first record of a file, which names the node instead of a predecessor.
+    /// The link for the first record of a file, which names the node instead of a predecessor.
     pub(super) fn owner(node: NodeId) -> Self {
         Link { previous: Lsn(node.0), ..Link::default() }
     }
@@ -67,36 +72,42 @@ impl Link {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) link: Link,
-    /// The length of the whole record.
+    /// The length of the whole record in bytes, with its header and checksums.
     pub(super) length: usize,
     address: u64,
 }
 
-/// Appends the record that will lie at `address`.
+/// Appends a record to `out`. It is valid only if it is then written at `address`.
 pub(super) fn encode(address: u64, link: Link, body: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
+    // The header needs the length of the body, so it is filled in afterwards.
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
     let length = bincode::serde::encode_into_std_write(body, out, standard()).map_err(io::Error::other)?;
+    let length = u32::try_from(length).map_err(io::Error::other)?;
+
     let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
-    header[4..8].copy_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_le_bytes());
+    header[4..8].copy_from_slice(&length.to_le_bytes());
     header[8..10].copy_from_slice(&link.partition.0.to_le_bytes());
     header[10..].copy_from_slice(&link.previous.0.to_le_bytes());
-    let of_header = checksum(&header[SUM_BYTES..], address);
-    let of_body = checksum(body, address);
-    header[..SUM_BYTES].copy_from_slice(&of_header);
-    out.extend_from_slice(&of_body);
+
+    let header_sum = checksum(&header[SUM_BYTES..], address);
+    let body_sum = checksum(body, address);
+    header[..SUM_BYTES].copy_from_slice(&header_sum);
+    out.extend_from_slice(&body_sum);
     Ok(())
 }
 
 impl Header {
-    /// The header that the bytes at `address` begin with, if it is valid.
+    /// Parses the header at the start of `bytes`, which were read from `address`. Returns `None` if it is
+    /// incomplete or its checksum is wrong.
     pub(super) fn parse(address: u64, bytes: &[u8]) -> Option<Header> {
         let (sum, fields) = bytes.get(..HEADER_BYTES)?.split_first_chunk()?;
-        let (length, rest) = fields.split_first_chunk()?;
+        let (body_length, rest) = fields.split_first_chunk()?;
         let (partition, rest) = rest.split_first_chunk()?;
         let previous = Lsn(u64::from_le_bytes(*rest.first_chunk()?));
+
         let link = Link { partition: PartitionId(u16::from_le_bytes(*partition)), previous };
-        let length = HEADER_BYTES + u32::from_le_bytes(*length) as usize + SUM_BYTES;
+        let length = HEADER_BYTES + u32::from_le_bytes(*body_length) as usize + SUM_BYTES;
         (*sum == checksum(fields, address)).then_some(Header { link, length, address })
     }
 
@@ -106,32 +117,43 @@ impl Header {
         (*sum == checksum(body, self.address)).then_some(body)
     }
 
-    /// The same, decoded.
+    /// Like [`Header::body`], but decodes the body.
     pub(super) fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Option<T> {
         let (value, _) = bincode::serde::borrow_decode_from_slice(self.body(bytes)?, standard()).ok()?;
         Some(value)
     }
 }
 
-/// The address of a record in a file.
+/// The address of a record in a file: its [`Lsn`] in a segment, and its offset in any other file.
 pub(super) fn address(file: File, offset: u64) -> u64 {
-    if let File::Segment(number) = file { Lsn::new(number, offset).0 } else { offset }
+    match file {
+        File::Segment(number) => Lsn::new(number, offset).0,
+        _ => offset,
+    }
 }
 
-/// Reads one record; none if it is missing or damaged.
+/// Reads one record. Returns `None` if it is missing or damaged.
 pub(super) fn read<T: DeserializeOwned>(
     disk: &dyn Disk,
     file: File,
     offset: u64,
 ) -> io::Result<Option<(Header, T)>> {
-    let read = |length| match disk.read(file, offset, length) {
+    let header_bytes = read_or_empty(disk, file, offset, HEADER_BYTES)?;
+    let Some(header) = Header::parse(address(file, offset), &header_bytes) else { return Ok(None) };
+
+    let record_bytes = read_or_empty(disk, file, offset, header.length)?;
+    Ok(header.decode(&record_bytes).map(|value| (header, value)))
+}
+
+/// Reads `length` bytes, or none at all if the file is missing or too short. That is damage, not a failure of
+/// the disk.
+fn read_or_empty(disk: &dyn Disk, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    match disk.read(file, offset, length) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
             Ok(Vec::new())
         }
-        read => read,
-    };
-    let Some(header) = Header::parse(address(file, offset), &read(HEADER_BYTES)?) else { return Ok(None) };
-    Ok(header.decode(&read(header.length)?).map(|value| (header, value)))
+        result => result,
+    }
 }
 
 fn checksum(bytes: &[u8], address: u64) -> [u8; SUM_BYTES] {

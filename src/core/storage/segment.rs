@@ -1,4 +1,7 @@
-//! Sequential reads of a segment through a buffer of bounded size.
+//! Reads one segment of the write-ahead log during recovery, through a buffer of bounded size.
+//!
+//! The reader also tells a *torn* end from damage. A write that a crash has interrupted leaves a torn record
+//! at the end of the log, which is expected, and is dropped. Any other invalid record is damage.
 
 use std::io;
 
@@ -14,7 +17,7 @@ use super::{
 };
 use crate::partition::PackedEntry;
 
-/// Devices write at least so many bytes atomically.
+/// The size of a sector. A device writes at least this many bytes atomically.
 const SECTOR_BYTES: u64 = 512;
 
 /// A buffered reader of one segment. It holds one buffer, or one record if that is longer.
@@ -23,6 +26,7 @@ pub(super) struct SegmentReader<'a> {
     number: u32,
     /// Nothing is read beyond this offset.
     length: u64,
+    /// The bytes that one read asks for, unless a record is longer.
     buffer_bytes: u64,
     /// The offset of the buffer in the file.
     start: u64,
@@ -36,15 +40,16 @@ impl<'a> SegmentReader<'a> {
 
     /// The record at an offset, if its header is valid and the segment has all its bytes.
     pub(super) fn record(&mut self, offset: u64) -> io::Result<Option<(Header, &[u8])>> {
-        match self.header(offset)? {
-            Some(header) if offset + header.length as u64 <= self.length => {
-                Ok(Some((header, self.bytes(offset, offset + header.length as u64)?)))
-            }
-            _ => Ok(None),
+        let Some(header) = self.header(offset)? else { return Ok(None) };
+        let end = offset + header.length as u64;
+        if end > self.length {
+            return Ok(None);
         }
+        Ok(Some((header, self.bytes(offset, end)?)))
     }
 
-    /// The offset of the first record at or after this one.
+    /// The offset of the first record at or after `from`. It tries every byte, so it finds the end of a
+    /// damaged part.
     pub(super) fn next_record(&mut self, from: u64) -> io::Result<Option<u64>> {
         for offset in from..self.length {
             if self.record(offset)?.is_some() {
@@ -58,42 +63,49 @@ impl<'a> SegmentReader<'a> {
     /// restart of the machine, if it has a sector of zeros (as in etcd's `isTornEntry`). Anything else that
     /// is wrong is damage, and stays for recovery to find.
     pub(super) fn untorn_length(&mut self, is_same_boot: bool) -> io::Result<u64> {
-        let mut at = self.length.min(FIRST_OFFSET);
+        let mut offset = self.length.min(FIRST_OFFSET);
         loop {
-            let header = self.header(at)?;
-            let end = at + header.map_or(HEADER_BYTES, |header| header.length) as u64;
+            let header = self.header(offset)?;
+            let end = offset + header.map_or(HEADER_BYTES, |header| header.length) as u64;
             if end > self.length {
-                return Ok(at);
+                return Ok(offset);
             }
-            let record = self.bytes(at, end)?;
+
+            // Only a restart of the machine can lose some sectors of a write and keep later ones.
+            let record = self.bytes(offset, end)?;
             let is_valid = header.is_some_and(|header| header.body(record).is_some());
-            if !is_valid && !is_same_boot && self.has_empty_sector(at, end)? {
-                return Ok(at);
+            if !is_valid && !is_same_boot && self.has_empty_sector(offset, end)? {
+                return Ok(offset);
             }
+
+            // A damaged header does not say where the next record begins, so the whole rest is kept.
             if header.is_none() {
                 return Ok(self.length);
             }
-            at = end;
+            offset = end;
         }
     }
 
     /// The lowest catalog version of the entries that can be read.
     pub(super) fn oldest_entry(&mut self) -> io::Result<CatalogVersion> {
-        let mut at = FIRST_OFFSET;
+        let mut from = FIRST_OFFSET;
         let mut oldest = NO_ENTRY;
-        while let Some(found) = self.next_record(at)?
-            && let Some((header, record)) = self.record(found)?
+        while let Some(offset) = self.next_record(from)?
+            && let Some((header, record)) = self.record(offset)?
         {
+            // The entry stays packed, because only its version is needed.
             if let Some(Logged::<Bytes>::Entry(bytes, _)) = header.decode(record)
                 && let Some(entry) = PackedEntry::new(bytes)
             {
                 oldest = oldest.min(entry.catalog());
             }
-            at = found + header.length as u64;
+            from = offset + header.length as u64;
         }
         Ok(oldest)
     }
 
+    /// Whether one of the sectors that overlap `start..end` has only zeros, not counting any bytes before
+    /// `start`.
     fn has_empty_sector(&mut self, start: u64, end: u64) -> io::Result<bool> {
         for sector in start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let piece = self.bytes((sector * SECTOR_BYTES).max(start), (sector + 1) * SECTOR_BYTES)?;
@@ -115,7 +127,9 @@ impl<'a> SegmentReader<'a> {
         if end <= start {
             return Ok(&[]);
         }
-        if start < self.start || end > self.start + self.buffer.len() as u64 {
+
+        let is_buffered = self.start <= start && end <= self.start + self.buffer.len() as u64;
+        if !is_buffered {
             let length = (end - start).max(self.buffer_bytes).min(self.length - start);
             self.buffer = self.disk.read(File::Segment(self.number), start, length as usize)?;
             self.start = start;

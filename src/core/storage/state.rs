@@ -1,4 +1,11 @@
-//! The storage of a running node: how far the log is written and synced, and what a failure does.
+//! The storage of a running node, which its workers and its disk threads share.
+//!
+//! A record of the write-ahead log is first buffered, then *written* to the operating system, and then
+//! *synced* to the device. It is *durable*, and may be acknowledged, once it is synced; or once it is
+//! written, if the node's durability mode is not `sync`. This file tracks these positions.
+//!
+//! A full disk is temporary, and the write is tried again. Any other I/O error is final: the storage records
+//! it, and acknowledges nothing more.
 
 use std::{
     io,
@@ -26,19 +33,21 @@ use super::{
 pub struct Storage {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: Options,
-    /// Never held during a sync: workers wait for it.
+    /// Workers wait for this lock, so it is never held during a sync.
     pub(super) log: Mutex<Log>,
     pub(super) manifest: Mutex<Manifest>,
-    /// The device has the log before this. One sync at a time, because the system reports a failure only
-    /// once.
+    /// The device has the log before this address. The lock allows one sync at a time, because the operating
+    /// system reports a failure only once.
     synced: Mutex<Lsn>,
-    /// The same, for threads that must not wait for a sync.
+    /// A copy of `synced`, for threads that must not wait for a sync.
     watermark: AtomicU64,
-    /// The last watermark that was written.
+    /// The last value of `watermark` that was written to its file.
     recorded: AtomicU64,
-    /// The records before this may be acknowledged.
+    /// The records before this address may be acknowledged.
     durable: AtomicU64,
+    /// The first I/O error other than a full disk.
     failure: OnceLock<Error>,
+    /// Detects a truncation of the open segment.
     pub(super) watch: Mutex<SegmentWatch>,
 }
 
@@ -60,6 +69,7 @@ impl Storage {
         }
     }
 
+    /// The address before which records may be acknowledged.
     pub(super) fn durable(&self) -> Lsn {
         Lsn(self.durable.load(Ordering::Acquire))
     }
@@ -74,37 +84,48 @@ impl Storage {
         self.log.lock().total_bytes
     }
 
+    /// Writes the buffered records, unless the disk has failed.
     pub(super) fn flush(&self, log: &mut Log) -> io::Result<()> {
-        log.is_closed |= self.failure().is_some();
+        if self.failure().is_some() {
+            log.is_closed = true;
+        }
         log.flush(&*self.disk)?;
+
         if self.options.durability != Durability::Sync {
             self.durable.store(log.written.0, Ordering::Release);
         }
         Ok(())
     }
 
-    /// Group commit: syncs all that was appended. False if the disk is full or has failed. Afterwards,
-    /// [`Journal`](super::Journal)s may have receipts.
+    /// Group commit: syncs all that was appended. Returns false if the disk is full or has failed.
+    /// Afterwards, [`Journal`](super::Journal)s may have receipts to hand out.
     pub fn sync(&self) -> bool {
         let mut synced = self.synced.lock();
+
+        // On a full disk, records stay in the buffer, and `written` is before `end`.
         let mut log = self.log.lock();
         self.check(self.flush(&mut log));
         let written = log.written;
         let end = log.end();
         drop(log);
+
         if *synced < written && self.failure().is_none() {
+            // The log may have moved on to another segment since the last sync.
             let mut segments = (synced.segment()..=written.segment()).map(File::Segment);
             match segments.try_for_each(|segment| self.disk.sync(segment)) {
                 Ok(()) => *synced = written,
+                // Even a lack of space is final here: the operating system may have dropped the pages.
                 Err(error) => self.fail(&error),
             }
             self.durable.fetch_max(synced.0, Ordering::Release);
             self.watermark.store(synced.0, Ordering::Release);
         }
+
         *synced == end && self.failure().is_none()
     }
 
-    /// Writes the watermark, if the log was synced since the last time.
+    /// Writes the watermark file, which tells recovery how far the log must reach, if the log was synced
+    /// since the last call.
     pub(super) fn record_watermark(&self) -> io::Result<()> {
         let synced = self.watermark.load(Ordering::Acquire);
         if self.recorded.load(Ordering::Relaxed) < synced {
@@ -114,26 +135,29 @@ impl Storage {
         Ok(())
     }
 
-    /// Takes the result of a write. Any error but a full disk is final.
+    /// Takes the result of an I/O operation, and returns its value. Any error but a full disk takes the disk
+    /// out of use.
     pub(super) fn check<T>(&self, result: io::Result<T>) -> Option<T> {
-        result
-            .inspect_err(|error| {
-                if !is_out_of_space(error) {
-                    self.fail(error)
-                }
-            })
-            .ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(error) if is_out_of_space(&error) => None,
+            Err(error) => {
+                self.fail(&error);
+                None
+            }
+        }
     }
 
     fn fail(&self, error: &io::Error) {
         self.failure.get_or_init(|| unusable(&*self.disk, error));
     }
 
-    /// Changes the manifest, on disk first.
+    /// Changes the manifest, on disk first: if it cannot be saved, the one in memory stays as it was.
     pub(super) fn amend(&self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut manifest = self.manifest.lock();
         let mut next = manifest.clone();
         change(&mut next);
+
         if next != *manifest {
             next.save(&*self.disk)?;
             *manifest = next;
@@ -141,20 +165,22 @@ impl Storage {
         Ok(())
     }
 
-    /// After a failure the system may have dropped what was not synced. The next start takes that for a loss
-    /// of power.
+    /// Tries to record a failure of the disk in the manifest. The operating system may have dropped unsynced
+    /// writes, so the boot id is cleared, and the next start assumes a loss of power.
     pub(super) fn record_failure(&self) {
         self.check(self.amend(|manifest| manifest.boot = None));
     }
 
-    /// Ends the log in good order: after this, a restart of the machine loses nothing. No other thread may
-    /// wait for the disk.
+    /// Closes the log cleanly: after this, a restart of the machine loses nothing. No other thread may be
+    /// using the disk.
     pub fn close(&self, now: Timestamp) {
         self.log.lock().is_closed = true;
         self.sync();
         if self.failure().is_some() {
-            return self.record_failure();
+            self.record_failure();
+            return;
         }
+
         let end = *self.synced.lock();
         let oldest = self.log.lock().oldest;
         self.check(self.amend(|manifest| {

@@ -1,8 +1,10 @@
-//! The watermark (protocol rule 45): the synced end of the log, recorded outside of it. A log that ends
-//! earlier is damaged.
+//! The watermark: a small file that records how far the write-ahead log is synced (protocol rule 45).
 //!
-//! It is overwritten in place, and no write waits for it: a watermark that is old, torn or missing only
-//! proves less.
+//! A truncated log, or an old copy of it, is well-formed and does not show that records are missing. So its
+//! synced end is recorded outside of its directory, and recovery reports a log that ends earlier as damaged.
+//!
+//! The file is overwritten in place, and no write of a row waits for it. That is safe, because a watermark
+//! that is old, torn or missing only proves less.
 
 use std::io;
 
@@ -14,7 +16,7 @@ use super::{
     record::{self, Link, Lsn},
 };
 
-/// Records that the log is synced up to here.
+/// Records that the log is synced up to `synced`.
 pub(super) fn write(disk: &dyn Disk, node: NodeId, synced: Lsn) -> io::Result<()> {
     let mut bytes = Vec::new();
     record::encode(0, Link::owner(node), &synced.0.to_le_bytes(), &mut bytes)?;
@@ -24,7 +26,9 @@ pub(super) fn write(disk: &dyn Disk, node: NodeId, synced: Lsn) -> io::Result<()
 
 /// The watermark of this node, if it can be read.
 pub(super) fn read(disk: &dyn Disk, node: NodeId) -> io::Result<Option<Lsn>> {
-    let found = record::read(disk, File::Watermark, 0)?.filter(|_| !Mutant::IgnoresWatermark.is_on());
-    let own = found.filter(|(header, _)| header.link.is_owned_by(node));
-    Ok(own.map(|(_, synced)| Lsn(u64::from_le_bytes(synced))))
+    let Some((header, synced)) = record::read::<[u8; 8]>(disk, File::Watermark, 0)? else { return Ok(None) };
+    if Mutant::IgnoresWatermark.is_on() || !header.link.is_owned_by(node) {
+        return Ok(None);
+    }
+    Ok(Some(Lsn(u64::from_le_bytes(synced))))
 }

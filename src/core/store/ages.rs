@@ -1,19 +1,23 @@
-//! Row ages for `max_idle`, as in the CLOCK algorithm: a sweep raises a row's age, and an access resets it.
+//! Row ages, by which the primary finds the rows that have been idle for longer than their map's `max_idle`.
 //!
-//! An access reads no clock and allocates nothing. Ages are not replicated: they belong to one tenure of a
-//! primary.
+//! As in the CLOCK algorithm, a periodic sweep raises the age of every row, and an access resets it. So an
+//! access reads no clock and allocates nothing.
+//!
+//! Ages are not replicated. They start at 0 whenever a replica becomes the primary, so a failover can make an
+//! idle row expire late, but never early.
 
 use hashbrown::HashTable;
 use parking_lot::Mutex;
 
 use super::KeyHash;
 
-/// The number of sweeps that have passed each row since its last access. Rows of age 0 have no entry.
+/// The number of sweeps that have passed each row since its last access, by the hash of the row's key. Rows
+/// of age 0 have no entry.
 #[derive(Default)]
 pub(super) struct Ages(Mutex<HashTable<(KeyHash, u8)>>);
 
 impl Ages {
-    pub(super) fn of(&self, hash: KeyHash) -> u8 {
+    pub(super) fn get(&self, hash: KeyHash) -> u8 {
         self.0.lock().find(hash.0, |(other, _)| *other == hash).map_or(0, |(_, age)| *age)
     }
 

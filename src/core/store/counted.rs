@@ -7,11 +7,11 @@
 //! bytes
 //! ```
 //!
-//! Every row is one of these. `Arc<[u8]>` and the thin pointers of libraries have headers of 16 bytes. With
-//! eight bytes more, a row of 144 bytes would not fit into the allocator's size class of 160 (`cargo bench
-//! --bench memory`).
+//! Every stored row is such an allocation. `Arc<[u8]>` and the thin pointers of libraries have headers of 16
+//! bytes. With eight bytes more, a row of 144 bytes would not fit into the allocator's size class of 160
+//! (`cargo bench --bench memory`).
 //!
-//! Why it is sound:
+//! Soundness rests on three invariants, which the `SAFETY` comments cite by number:
 //! 1. The length and the bytes are written before the first handle exists. Later, the bytes are written only
 //!    through an exclusive borrow of the only handle, after all reads through former ones. So any thread may
 //!    read through its handle.
@@ -34,16 +34,17 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// Handles of this number take 16 GiB. The range above it is a margin for threads that clone while the
-/// process aborts.
+/// The reference count beyond which a clone aborts the process. So many handles would take 16 GiB. The range
+/// above it is a margin for threads that clone while the process aborts.
 const MAX_HOLDERS: u32 = u32::MAX / 2;
 
+/// The start of the allocation. The bytes follow it directly.
 struct Head {
     holders: AtomicU32,
     len: u32,
 }
 
-/// A handle. A clone refers to the same memory.
+/// A handle of reference-counted bytes. A clone refers to the same memory.
 pub(super) struct CountedBytes(NonNull<Head>);
 
 // SAFETY: by 1 only `holders` changes while handles are shared, and it is atomic; by 3 any thread may drop
@@ -53,15 +54,17 @@ unsafe impl Send for CountedBytes {}
 unsafe impl Sync for CountedBytes {}
 
 impl CountedBytes {
-    /// Concatenates parts, of fewer than 4 GiB in total.
+    /// Copies the concatenation of `parts` into a new allocation. Panics if they have 4 GiB or more in total.
     #[inline(always)]
     pub(super) fn new<const N: usize>(parts: [&[u8]; N]) -> Self {
         let total = parts.iter().fold(0, |total: usize, part| total.saturating_add(part.len()));
         let len = u32::try_from(total).expect("rows are bounded far below 4 GiB");
         let layout = layout_of(total);
+
         // SAFETY: the size of the layout is not zero, since it includes the head.
         let memory = unsafe { alloc::alloc(layout) };
         let Some(head) = NonNull::new(memory.cast::<Head>()) else { alloc::handle_alloc_error(layout) };
+
         // SAFETY: the memory is new, so it is not shared and overlaps no part. It is aligned for a head, and
         // is large enough for the head and all parts after it.
         unsafe {
@@ -78,12 +81,13 @@ impl CountedBytes {
         CountedBytes(head)
     }
 
-    /// Whether there is no other handle. `Acquire` pairs with the `Release` of the drops of former ones.
+    /// Whether there is no other handle. The `Acquire` load pairs with the `Release` decrement by which the
+    /// other handles were dropped, so all reads through them have finished.
     pub(super) fn is_unique(&self) -> bool {
         self.head().holders.load(Ordering::Acquire) == 1
     }
 
-    /// The bytes, to be changed, if there is no other handle.
+    /// Returns the bytes for writing, if there is no other handle.
     pub(super) fn get_mut(&mut self) -> Option<&mut [u8]> {
         let len = self.head().len as usize;
         // SAFETY: as in `deref`. This is the only handle, and it can be neither read nor cloned during this
@@ -129,8 +133,11 @@ impl Drop for CountedBytes {
         if self.head().holders.fetch_sub(1, Ordering::Release) != 1 {
             return;
         }
-        // A load instead of a fence, because ThreadSanitizer does not support fences.
+
+        // This was the last handle. Synchronize with the drops of all others before the memory is freed. A
+        // load stands in for the usual fence, because ThreadSanitizer does not support fences.
         self.head().holders.load(Ordering::Acquire);
+
         let layout = layout_of(self.len());
         // SAFETY: by 3 no other thread can reach the memory. It was allocated with this layout, since the
         // length does not change.

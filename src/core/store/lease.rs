@@ -1,4 +1,9 @@
-//! The lease that readers check: one for each tenure of a primary, that is for each (join id, epoch).
+//! The primary's lease, in a form that readers on any thread can check without a lock.
+//!
+//! A primary may serve reads only while it holds a lease: a promise, limited in time, that no other replica
+//! takes over. The store's writer publishes here when that lease ends. It makes a new [`Lease`] for each
+//! *tenure*, an uninterrupted period in which its replica is the primary. A join id and an epoch identify the
+//! tenure.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -6,14 +11,21 @@ use embergrid_types::{Epoch, JoinId, MapId, Timestamp};
 
 use super::Record;
 
-/// The lease of one tenure. A reader keeps the lease that it was made with. So a reader of epoch e never
-/// passes the check by a lease of e+2, whatever the store holds by then.
+/// The lease of one tenure.
+///
+/// A reader keeps the lease that it was made with. Suppose that a replica is the primary in epoch 5, loses
+/// the role in epoch 6 and regains it in epoch 7. A reader from epoch 5 then still fails its check, whatever
+/// the store holds by then.
 pub(super) struct Lease {
+    /// Identifies the replica. A node that leaves the partition and returns gets another join id.
     pub(super) join: JoinId,
+    /// The epoch of the partition's configuration in which the tenure began.
     pub(super) epoch: Epoch,
+    /// The end of the lease, in microseconds of the monotonic clock. It is 0 before the first grant, and
+    /// after the lease was given up.
     until_us: AtomicU64,
-    /// The partition time since which the lease has been valid without a break. Rows that expire before it
-    /// are overdue.
+    /// The partition time, in milliseconds, since which the lease has been valid without a break. Rows that
+    /// expire before it are overdue.
     serving_since: AtomicI64,
 }
 
@@ -35,8 +47,11 @@ impl Lease {
         self.serving_since.store(time.0, Ordering::Release);
     }
 
-    /// Whether a row is overdue (protocol rule 108). The records of hidden tables never are: window states,
-    /// for example, have an expiry time that no entry keeps to.
+    /// Whether a row is *overdue*: it should have expired before the lease began, but nothing could remove it
+    /// then. No client may read such a row (protocol rule 108).
+    ///
+    /// The records of hidden tables, which hold the grid's own state, are never overdue. A window state, for
+    /// example, has an expiry time, but is not removed at that time.
     #[inline]
     pub(super) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
         row.expires_before(self.serving_since()) && table < MapId::HIDDEN

@@ -1,4 +1,8 @@
-//! Validation of packed records from other nodes. A record that passes it can be read without further checks.
+//! Validation and serialization of packed records.
+//!
+//! A [`Record`] is serialized as its packed bytes, whose layout [`super::record`] describes. Its accessors
+//! trust that layout, so bytes from another node are validated here first. A record that passes can be read
+//! without further checks.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -17,40 +21,61 @@ use super::{
     record::{BY_JOB, EXPIRES, LINEAGE, MARK_AT, VERSION_BYTES, read_head},
 };
 
-/// The bytes are no record in canonical form.
+/// The error for bytes that are not a record in canonical form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the packed record is malformed")]
 pub struct Malformed;
 
-/// Checks that all sections are complete and the key is valid. The encoding must be canonical, with numbers
-/// of minimal length, because replicas are compared by their bytes.
+/// Checks that all sections are complete and the key is valid.
+///
+/// The encoding must also be canonical, the only one for its content, because replicas are compared by their
+/// bytes.
 pub(super) fn check(bytes: &[u8]) -> Result<(), Malformed> {
-    is_record(bytes).filter(|is_record| *is_record).map(drop).ok_or(Malformed)
-}
+    let head @ [flags, ..] = *bytes.first_chunk::<3>().ok_or(Malformed)?;
+    let (key_len, version_offset) = read_head(head);
+    let version_len = usize::from(flags & VERSION_BYTES) + 1;
 
-fn is_record(bytes: &[u8]) -> Option<bool> {
-    let head @ [flags, ..] = *bytes.first_chunk::<3>()?;
-    let (key_len, version_at) = read_head(head);
-    let rest = bytes.get(version_at..)?;
-    let (version, rest) = rest.split_at_checked(usize::from(flags & VERSION_BYTES) + 1)?;
-    let (key, rest) = rest.split_at_checked(key_len)?;
+    // The version and the key are found from the front.
+    let rest = bytes.get(version_offset..).ok_or(Malformed)?;
+    let (version, rest) = rest.split_at_checked(version_len).ok_or(Malformed)?;
+    let (key, mut rest) = rest.split_at_checked(key_len).ok_or(Malformed)?;
+
+    // The lineage and the expiry time are found from the back. The bytes in between are the value.
     let by_job = flags & BY_JOB != 0;
-    let rest = if flags & LINEAGE == 0 { rest } else { without_lineage(rest, by_job)? };
-    let fits = flags & EXPIRES == 0 || rest.len() >= 8;
-    let is_shortest = (version_at != MARK_AT || key_len > usize::from(u8::MAX))
-        && (version.len() == 1 || version.last() != Some(&0));
-    let is_of_lineage = !by_job || flags & LINEAGE != 0;
-    Some(is_of_lineage && fits && is_shortest && KeyRef::from_packed(key).is_ok())
+    if flags & LINEAGE != 0 {
+        rest = strip_lineage(rest, by_job).ok_or(Malformed)?;
+    } else if by_job {
+        return Err(Malformed);
+    }
+    if flags & EXPIRES != 0 && rest.len() < 8 {
+        return Err(Malformed);
+    }
+
+    // Numbers have their minimal length. The version is at `MARK_AT` if the head is long but has no source
+    // tag, and only a key of over 255 bytes needs that. The highest byte of a version is not a leading zero.
+    let is_head_shortest = version_offset != MARK_AT || key_len > usize::from(u8::MAX);
+    let is_version_shortest = version.len() == 1 || version.last() != Some(&0);
+    if !is_head_shortest || !is_version_shortest {
+        return Err(Malformed);
+    }
+
+    KeyRef::from_packed(key).map_err(|_| Malformed)?;
+    Ok(())
 }
 
-/// The bytes before the lineage. The lineage must not be empty, and must be packed in its shortest form.
-fn without_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
-    let (left, packed) = PackedLineage::split(bytes, by_job)?;
+/// Returns the bytes before the lineage, or `None` unless the lineage has entries and is in canonical form.
+fn strip_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
+    let (before, packed) = PackedLineage::split(bytes, by_job)?;
     let unpacked: SmallVec<[Lineage<'_>; 2]> = packed.unpack().collect();
-    // Any entries are canonical, so only a lineage with notes is packed again.
-    let is_canonical = bytes.len() - left.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1
-        || bytes.get(left.len()..) == Some(&lineage::pack(&unpacked));
-    (!unpacked.is_empty() && by_job == lineage::is_by_job(&unpacked) && is_canonical).then_some(left)
+
+    // Entries have only one encoding, so only a lineage with notes has to be packed again and compared.
+    let has_only_entries = bytes.len() - before.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1;
+    let is_canonical = has_only_entries || bytes.get(before.len()..) == Some(&lineage::pack(&unpacked));
+
+    if unpacked.is_empty() || by_job != lineage::is_by_job(&unpacked) || !is_canonical {
+        return None;
+    }
+    Some(before)
 }
 
 impl Serialize for Record {
@@ -65,6 +90,7 @@ impl<'de> Deserialize<'de> for Record {
     }
 }
 
+/// The serde visitor that validates packed bytes and makes a record of them.
 struct Packed;
 
 impl<'de> Visitor<'de> for Packed {
@@ -78,7 +104,7 @@ impl<'de> Visitor<'de> for Packed {
         Record::from_packed(bytes).map_err(E::custom)
     }
 
-    /// For formats without a type for bytes, such as JSON.
+    /// Accepts the bytes as a sequence of numbers, for formats without a type for bytes, such as JSON.
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Record, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = seq.next_element()? {
@@ -137,6 +163,7 @@ mod tests {
             bytes[at] = byte;
             Record::from_packed(&bytes)
         };
+
         let unscored = packed[0] & !LINEAGE;
         assert_eq!(changed(0, unscored | BY_JOB), Err(Malformed), "a job without lineage");
         assert_eq!(changed(1, 200), Err(Malformed), "the key is longer than all there is");
@@ -147,6 +174,7 @@ mod tests {
         let reason = packed.len() - 1 - 24 - 2 - "no".len();
         assert_eq!(changed(reason, 0xff), Err(Malformed), "a reason is text");
         assert_eq!(changed(reason - 1, 1), Err(Malformed), "the notes have a byte too many");
+
         let text = serde_json::to_string(&packed[..9]).unwrap();
         let error = serde_json::from_str::<Record>(&text).unwrap_err().to_string();
         assert!(error.contains("the packed record is malformed"), "{error}");

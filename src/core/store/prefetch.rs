@@ -1,9 +1,12 @@
-//! Software prefetch for a batch of lookups.
+//! Software prefetch for a batch of reads or writes by key.
 //!
-//! A lookup waits for memory several times: for the table, its shard, the slot, the bytes of the row. A CPU
-//! can wait for many addresses at once, but it does not look past the locks and atomic counters between two
-//! operations. So a caller that has many operations takes each of these steps for all of them (*group
-//! prefetching*: Chen, Ailamaki, Gibbons and Mowry, 2004).
+//! Finding a row misses the CPU's cache several times: for the table, its shard, the slot, and the
+//! bytes of the row. A CPU can wait for many addresses at once, but it does not look past the locks and
+//! atomic counters between two operations. So a caller that has many operations first takes each of these
+//! steps for all of them, and then executes them one by one on a warm cache (*group prefetching*: Chen,
+//! Ailamaki, Gibbons and Mowry, 2004).
+//!
+//! A prefetch is only a hint. It never waits for a lock, and skipping one changes no result.
 
 use embergrid_types::MapId;
 use smallvec::SmallVec;
@@ -13,7 +16,7 @@ use super::{KeyHash, Reader, Record, table::Table};
 /// The best size of a batch: about as many cache misses as a CPU can have outstanding.
 pub const PREFETCH_BATCH: usize = 16;
 const CACHE_LINE_BYTES: usize = 64;
-/// Beyond this, the CPU's own prefetcher follows a record.
+/// The most bytes of one record that are prefetched. Beyond them, the CPU's own prefetcher follows the reads.
 const MAX_RECORD_BYTES: usize = 1_024;
 
 /// Asks the CPU to load a value into its cache, and does not wait for that.
@@ -22,10 +25,12 @@ pub(crate) fn prefetch_value<T>(value: &T) {
     prefetch_range(std::ptr::from_ref(value).cast(), size_of::<T>());
 }
 
-/// Asks the CPU to load a range of memory, which need not be valid. Stable Rust has that instruction only for
-/// x86.
+/// Asks the CPU to load a range of memory, which need not be valid. It does nothing on CPUs other than
+/// x86-64, for which stable Rust has no prefetch instruction.
 #[inline(always)]
 pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
+    // A range that does not begin at a cache line may reach into one more, so the last step takes its last
+    // byte.
     for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) + 1 {
         let _address = start.wrapping_add(bytes.saturating_sub(1).min(line * CACHE_LINE_BYTES));
         #[cfg(target_arch = "x86_64")]
@@ -38,7 +43,7 @@ pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
     }
 }
 
-/// A row that is about to be looked up.
+/// A row that is about to be accessed, named by its table and the hash of its key.
 #[derive(Clone, Copy)]
 pub(crate) struct RowPrefetch<'a> {
     table: &'a Table,
@@ -46,46 +51,67 @@ pub(crate) struct RowPrefetch<'a> {
 }
 
 impl<'a> RowPrefetch<'a> {
+    /// Names a row, and takes the first step for it: prefetches its table.
     #[inline]
     pub(super) fn new(table: &'a Table, hash: KeyHash) -> Self {
         prefetch_value(table);
         RowPrefetch { table, hash }
     }
 
-    /// Prefetches the rows. Those whose shards are locked by a writer are skipped: that costs time and
-    /// nothing else.
+    /// Prefetches the rows. A row whose shard is locked by the writer is skipped, which only makes its access
+    /// slower.
     pub(crate) fn prefetch_all(rows: &[Self]) {
         for batch in rows.chunks(PREFETCH_BATCH) {
-            batch.iter().filter_map(|row| row.table.locate(row.hash)).for_each(prefetch_value);
-            let mut locked = [const { None }; PREFETCH_BATCH];
-            for (locked, row) in locked.iter_mut().zip(batch) {
-                *locked = row.table.locate(row.hash).and_then(|shard| shard.try_read());
+            // Load the shards, and only then lock them.
+            for row in batch {
+                if let Some(shard) = row.table.locate(row.hash) {
+                    prefetch_value(shard);
+                }
             }
+            let mut guards = [const { None }; PREFETCH_BATCH];
+            for (guard, row) in guards.iter_mut().zip(batch) {
+                *guard = row.table.locate(row.hash).and_then(|shard| shard.try_read());
+            }
+
+            // Find the slots. The first row that matches the hash is very likely the right one, so keys are
+            // not compared.
             let mut records = SmallVec::<[_; PREFETCH_BATCH]>::new();
-            for (shard, row) in locked.iter().zip(batch) {
-                // The first row with the hash is very likely the right one, so keys are not compared.
-                if let Some((record, _)) = shard.as_ref().and_then(|shard| shard.get(row.hash.0, |_| true)) {
+            for (guard, row) in guards.iter().zip(batch) {
+                if let Some(shard) = guard
+                    && let Some((record, _)) = shard.get(row.hash.0, |_| true)
+                {
                     records.push(record);
                 }
             }
+
+            // Load the beginning, the middle and the end of each record. That leaves gaps in a longer one,
+            // such as the window state of an entity, which is read as a whole.
             Record::prefetch(&records);
-            // A window state is read as a whole.
-            for record in records.iter().filter(|record| record.size() > 3 * CACHE_LINE_BYTES) {
-                prefetch_range(record.bytes().as_ptr(), record.size().min(MAX_RECORD_BYTES));
+            for record in &records {
+                if record.size() > 3 * CACHE_LINE_BYTES {
+                    prefetch_range(record.bytes().as_ptr(), record.size().min(MAX_RECORD_BYTES));
+                }
             }
         }
     }
 }
 
-/// Prefetches rows that are about to be read.
+/// Prefetches rows that are about to be read. Each is named by its partition's reader, its map and its packed
+/// key.
 pub fn prefetch(rows: &[(&Reader, MapId, &[u8])]) {
-    for rows in rows.chunks(PREFETCH_BATCH) {
-        // Recursive, because two rows may be of one partition.
-        let tables: SmallVec<[_; PREFETCH_BATCH]> =
-            rows.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
-        let rows = rows.iter().zip(&tables).filter_map(|((reader, map, key), tables)| {
-            Some(RowPrefetch::new(tables.as_ref()?.get(map)?, reader.shared.seed.hash(key)))
-        });
-        RowPrefetch::prefetch_all(&rows.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
+    for batch in rows.chunks(PREFETCH_BATCH) {
+        // The locks are taken recursively, because two rows may be in the same partition.
+        let guards: SmallVec<[_; PREFETCH_BATCH]> =
+            batch.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
+
+        let targets: SmallVec<[_; PREFETCH_BATCH]> = batch
+            .iter()
+            .zip(&guards)
+            .filter_map(|((reader, map, key), tables)| {
+                let table = tables.as_ref()?.get(map)?;
+                Some(RowPrefetch::new(table, reader.shared.seed.hash(key)))
+            })
+            .collect();
+        RowPrefetch::prefetch_all(&targets);
     }
 }

@@ -1,5 +1,11 @@
-//! The records of an [outbox](embergrid_types::MapId::outbox), which mostly come and go in the order of
-//! their keys and versions.
+//! The container for the records of an [outbox](embergrid_types::MapId::outbox): the events that a partition
+//! has committed and has yet to deliver to other partitions.
+//!
+//! An outbox is almost a FIFO queue. Its keys and versions ascend, new records go to the end, and delivered
+//! ones are trimmed from the front. So its table keeps them in order here, instead of in a hash table.
+//!
+//! The middle changes too, for example when one target is down and the delivered events behind its own are
+//! removed one by one. The queue is therefore a deque of short sorted segments, and not one long array.
 
 use std::{collections::VecDeque, mem};
 
@@ -7,7 +13,8 @@ use embergrid_types::RowVersion;
 
 use super::Record;
 
-/// The most records of a segment. It bounds the records that a change in the middle of a backlog moves.
+/// The most records in a segment. It bounds the number of records that a change in the middle of the queue
+/// moves.
 const SEGMENT_RECORDS: usize = 256;
 
 /// Records in ascending order of their keys.
@@ -27,34 +34,48 @@ impl RecordQueue {
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<Record> {
-        let (segment, at) = self.search(key)?;
-        Some(self.segments[segment][at.ok()?].clone())
+        let (segment, found) = self.search(key)?;
+        Some(self.segments[segment][found.ok()?].clone())
     }
 
-    /// Adds a record: at the end, unless a fill brings it. Returns the one that it replaces.
+    /// Adds a record, and returns the one with the same key that it replaces.
+    ///
+    /// The record belongs at the end, except while a new replica is filled: the copied records may then
+    /// arrive after newer ones.
     pub(super) fn insert(&mut self, record: Record) -> Option<Record> {
-        match self.search(record.key()) {
-            Some((segment, Ok(at))) => return Some(mem::replace(&mut self.segments[segment][at], record)),
-            Some((segment, Err(at))) => {
-                self.segments[segment].insert(at, record);
-                if self.segments[segment].len() > SEGMENT_RECORDS {
-                    let half = self.segments[segment].split_off(SEGMENT_RECORDS / 2);
-                    self.segments[segment].shrink_to_fit();
-                    self.segments.insert(segment + 1, half);
+        let Some((segment, found)) = self.search(record.key()) else {
+            self.push_back(record);
+            return None;
+        };
+
+        let records = &mut self.segments[segment];
+        match found {
+            Ok(index) => Some(mem::replace(&mut records[index], record)),
+            Err(index) => {
+                records.insert(index, record);
+                if records.len() > SEGMENT_RECORDS {
+                    let upper_half = records.split_off(SEGMENT_RECORDS / 2);
+                    records.shrink_to_fit();
+                    self.segments.insert(segment + 1, upper_half);
                 }
+                None
             }
-            None => match self.segments.back_mut().filter(|last| last.len() < SEGMENT_RECORDS) {
-                Some(last) => last.push(record),
-                None => self.segments.push_back(vec![record]),
-            },
         }
-        None
+    }
+
+    /// Appends a record whose key is greater than all others.
+    fn push_back(&mut self, record: Record) {
+        match self.segments.back_mut() {
+            Some(last) if last.len() < SEGMENT_RECORDS => last.push(record),
+            _ => self.segments.push_back(vec![record]),
+        }
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
-        let (segment, at) = self.search(key)?;
+        let (segment, found) = self.search(key)?;
         let records = &mut self.segments[segment];
-        let record = records.remove(at.ok()?);
+        let record = records.remove(found.ok()?);
+
         if records.is_empty() {
             self.segments.remove(segment);
         } else if records.len() < records.capacity() / 4 {
@@ -63,14 +84,18 @@ impl RecordQueue {
         Some(record)
     }
 
-    /// Removes the records up to a version, and passes each to `visit`.
+    /// Removes the records whose version is at most `upto`, and passes each to `visit`.
     ///
-    /// Versions ascend with the keys, also across generations: one that inherits records begins above their
-    /// seqs (protocol rule 41).
+    /// They are at the front, because versions ascend with the keys. That also holds after a partition was
+    /// recovered: a new generation that inherits records numbers its entries above their versions (protocol
+    /// rule 41).
     pub(super) fn trim(&mut self, upto: RowVersion, mut visit: impl FnMut(Record)) {
         while let Some(first) = self.segments.front_mut() {
             let count = first.partition_point(|record| record.row_version() <= upto);
-            first.drain(..count).for_each(&mut visit);
+            for record in first.drain(..count) {
+                visit(record);
+            }
+
             if !first.is_empty() {
                 break;
             }
@@ -78,14 +103,17 @@ impl RecordQueue {
         }
     }
 
-    /// The segment of a key, and the result of a binary search in it; none if the key is greater than all.
+    /// Returns the index of the segment in which `key` belongs, and the result of a binary search there.
+    /// Returns `None` if the key is greater than all in the queue.
     fn search(&self, key: &[u8]) -> Option<(usize, Result<usize, usize>)> {
-        let is_before = |segment: &Vec<Record>| segment.last().is_some_and(|last| last.key() < key);
-        if is_before(self.segments.back()?) {
+        let ends_before_key = |segment: &Vec<Record>| segment.last().is_some_and(|last| last.key() < key);
+        if ends_before_key(self.segments.back()?) {
             return None;
         }
-        let segment = self.segments.partition_point(is_before);
-        Some((segment, self.segments[segment].binary_search_by(|record| record.key().cmp(key))))
+
+        let segment = self.segments.partition_point(ends_before_key);
+        let found = self.segments[segment].binary_search_by(|record| record.key().cmp(key));
+        Some((segment, found))
     }
 }
 
@@ -116,6 +144,7 @@ mod tests {
                     1 => run.for_each(|(number, old)| assert_eq!(queue.remove(old.key()), tree.remove(&number))),
                     _ => run.for_each(|(number, new)| assert_eq!(queue.insert(new.clone()), tree.insert(number, new))),
                 }
+
                 assert!(change > 0 || tree.keys().all(|number| *number > first));
                 assert!(queue.to_vec().iter().eq(tree.values()) && queue.len() == tree.len());
                 assert_eq!(queue.find(&count.to_be_bytes()).as_ref(), tree.get(&count));

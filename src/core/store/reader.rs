@@ -1,4 +1,16 @@
-//! Reads of committed rows, from any thread.
+//! Reads of a partition's committed rows, from any thread.
+//!
+//! A read sends no message to the replica: it locks one shard of the map's table and clones the row's handle.
+//! It must still never return what a former primary holds. So every read is guarded by the primary's *lease*,
+//! the promise, limited in time, that no other replica takes over (protocol rule 13):
+//!
+//! 1. Before the read, [`Reader::begun`] checks that this primary has had a lease, and so has all committed
+//!    rows.
+//! 2. After the read, [`Reader::check`] checks that the lease is still valid. A check before the read would
+//!    not do, because the thread may be paused between the two for longer than the lease lasts.
+//!
+//! [`Reader::read`] does both. [`Reader::scan`], [`Reader::len`] and [`Reader::bytes`] do neither, so a
+//! caller that serves their results to a client adds the checks itself.
 
 use std::sync::Arc;
 
@@ -26,21 +38,22 @@ pub enum NotServing {
 
 impl From<NotServing> for Error {
     fn from(reason: NotServing) -> Self {
-        const IF_IT_LASTS: &str = "retry in a moment; if it lasts, the majority of the nodes may be down or cut off: start those that \
-                                   `embergrid cluster status` names";
-        Error::unavailable(reason.to_string()).hint(if reason == NotServing::NoLease {
-            IF_IT_LASTS
-        } else {
-            "retry in a moment"
-        })
+        const NO_LEASE_HINT: &str = "retry in a moment; if it lasts, the majority of the nodes may be down \
+                                     or cut off: start those that `embergrid cluster status` names";
+        let hint = match reason {
+            NotServing::NoLease => NO_LEASE_HINT,
+            NotServing::NoMap | NotServing::Overdue => "retry in a moment",
+        };
+        Error::unavailable(reason.to_string()).hint(hint)
     }
 }
 
-/// The position of a scan.
+/// The position of a scan: the index of the next shard to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor(usize);
 
-/// Reads the committed rows of one replica during one tenure of it as the primary. Cheap to clone.
+/// Reads the committed rows of one replica during one *tenure*, an uninterrupted period in which it is the
+/// primary. Once the tenure has ended, the reader's lease is never valid again. Cheap to clone.
 #[derive(Clone)]
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
@@ -58,8 +71,10 @@ impl Reader {
         self.lease.epoch
     }
 
-    /// Reads one row. The clock is read and the lease is checked after the row was read: a lease that had
-    /// begun before the read and is valid after it was valid all the time, or no other replica had one.
+    /// Reads the row of a packed key. `now_mono_us` reads the monotonic clock, in microseconds.
+    ///
+    /// The clock is read only after the row. If the lease had begun before the read and is valid after it,
+    /// then no other replica had a lease in between, even if this one has lapsed for a while.
     pub fn read(
         &self,
         map: MapId,
@@ -67,11 +82,13 @@ impl Reader {
         now_mono_us: impl FnOnce() -> u64,
     ) -> Result<Option<Record>, NotServing> {
         self.begun()?;
-        let found = {
-            let tables = self.shared.tables.read();
-            let table = tables.get(&map).ok_or(NotServing::NoMap);
-            table.map(|table| table.read(self.shared.seed.hash(key), key))
+
+        let found = match self.shared.tables.read().get(&map) {
+            Some(table) => Ok(table.read(self.shared.seed.hash(key), key)),
+            None => Err(NotServing::NoMap),
         };
+
+        // Without a lease nothing that was found counts, not even that the map is missing.
         self.check(now_mono_us())?;
         match found {
             Ok(Some(row)) if self.lease.is_overdue(map, &row) => Err(NotServing::Overdue),
@@ -79,8 +96,11 @@ impl Reader {
         }
     }
 
-    /// Checks that a map has no overdue rows (protocol rule 108). Call it before a scan or a count for a
-    /// client. Rows that expire while the lease has lapsed count only once it is back.
+    /// Checks that a map has no *overdue* rows, which expired before this primary got its lease and are not
+    /// yet removed (protocol rule 108). Call it before a scan or a count for a client.
+    ///
+    /// Rows that expire while the lease has lapsed count as overdue only once it is back. The records of
+    /// hidden tables never do.
     pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
         if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {
@@ -89,14 +109,17 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads one shard of a map, and returns the cursor of the next one. A scan begins at
-    /// `Cursor::default()`, and ends when there is no next cursor. The handles are copied under the shard's
-    /// lock. Concurrent writes may be included or not, but each row is consistent. The rows are valid if
-    /// [`Reader::begun`] succeeds before the scan and [`Reader::check`] after it.
+    /// Reads one shard of a map, and returns its rows with the cursor of the next shard. A scan begins at
+    /// `Cursor::default()`, and ends when there is no next cursor.
+    ///
+    /// The handles are copied under the shard's lock. Concurrent writes may be included or not, but each row
+    /// is consistent. The rows are valid if [`Reader::begun`] succeeds before the scan and [`Reader::check`]
+    /// after it.
     pub fn scan(&self, map: MapId, from: Cursor) -> Result<(Vec<Record>, Option<Cursor>), NotServing> {
         let tables = self.shared.tables.read();
         let table = tables.get(&map).ok_or(NotServing::NoMap)?.clone();
         drop(tables);
+
         let records = table.shard(from.0).unwrap_or_default();
         let next = Cursor(from.0 + 1);
         Ok((records, table.has_shard(next.0).then_some(next)))
@@ -104,8 +127,10 @@ impl Reader {
 
     /// The cursor of the shard that holds `key`, if the map exists.
     pub fn cursor_of(&self, map: MapId, key: &[u8]) -> Option<Cursor> {
-        let has_map = self.shared.tables.read().contains_key(&map);
-        has_map.then(|| Cursor(self.shared.seed.hash(key).shard()))
+        if !self.shared.tables.read().contains_key(&map) {
+            return None;
+        }
+        Some(Cursor(self.shared.seed.hash(key).shard()))
     }
 
     /// The number of rows of a map in this partition.
@@ -133,7 +158,7 @@ impl Reader {
 
     /// Checks that the lease is valid at `mono_us`. Call it after the read.
     pub fn check(&self, mono_us: u64) -> Result<(), NotServing> {
-        let is_enough = Mutant::ChecksLeaseBefore.is_on() && self.lease.has_begun();
-        if self.lease.covers(mono_us) || is_enough { Ok(()) } else { Err(NotServing::NoLease) }
+        let skips_check = Mutant::ChecksLeaseBefore.is_on() && self.lease.has_begun();
+        if self.lease.covers(mono_us) || skips_check { Ok(()) } else { Err(NotServing::NoLease) }
     }
 }

@@ -1,18 +1,26 @@
 //! A stored row, packed into a single allocation behind a handle of eight bytes.
 //!
+//! A [`Record`] holds a row's key and value with its version, its expiry time and the lineage of its scores.
+//! The store keeps these bytes, and replicas send them to each other as they are. [`Parts`] is the unpacked
+//! form, from which a record is built. Sizes are in bytes, and numbers are little-endian:
+//!
 //! ```text
-//! flags (1)         bits 0..=2: bytes of the row version, less one; then UNSCORED, EXPIRES, LINEAGE, LONG_HEAD, BY_JOB
+//! flags (1)         bits 0..=2: the size of the row version, less one
+//!                   bits 3..=7: UNSCORED, EXPIRES, LINEAGE, LONG_HEAD, BY_JOB
 //! key length        1 byte, or 2 with LONG_HEAD, whose highest bit is MARKED
-//! source mark (8)   only with MARKED: see [`SourceMark`]
-//! row version       1 to 8 bytes, little-endian
+//! source tag (8)    only with MARKED: see `SourceMark`
+//! row version       1 to 8 bytes
 //! key               packed
 //! value             a packed row, or opaque bytes
 //! expiry (8)        only with EXPIRES: milliseconds since the Unix epoch
-//! lineage           only with LINEAGE, and with BY_JOB if it names a job: see [`Lineage`]
+//! lineage           only with LINEAGE, and with BY_JOB if it names a job: see `Lineage`
 //! ```
 //!
-//! It is not a struct with fields, because maps of small rows would be mostly overhead. This format adds five
-//! to seven bytes to the header of [`CountedBytes`].
+//! The value has no stored length: the sections before it are found from the front, and those after it from
+//! the back.
+//!
+//! A record is not a struct with fields, because maps of small rows would then be mostly overhead. This
+//! format adds five to seven bytes to the header of [`CountedBytes`].
 
 use std::{
     fmt,
@@ -31,43 +39,53 @@ use super::{
     packed::Malformed,
 };
 
+/// The bits of the flags that hold the size of the row version, less one.
 pub(super) const VERSION_BYTES: u8 = 0b0000_0111;
+/// A score is missing and will be computed later.
 const UNSCORED: u8 = 0b0000_1000;
+/// The record has an expiry time.
 pub(super) const EXPIRES: u8 = 0b0001_0000;
+/// The record ends with a lineage.
 pub(super) const LINEAGE: u8 = 0b0010_0000;
+/// The key length takes two bytes, because the key has more than 255 or a source tag follows.
 const LONG_HEAD: u8 = 0b0100_0000;
+/// The entries of the lineage have a field for the id of a job.
 pub(super) const BY_JOB: u8 = 0b1000_0000;
-/// A flag in the second byte of the key's length, so that rows without a mark pay nothing for it.
+/// A source tag follows. This flag is in the second byte of the key length, so that rows without a tag pay
+/// nothing for it.
 const MARKED: u8 = 0b1000_0000;
-/// The offset of the source mark.
+/// The offset of the source tag, which is the size of a long head.
 pub(super) const MARK_AT: usize = 3;
 
-/// The length of the key and the offset of the row version, from the first bytes of a record.
+/// Returns the length of the key and the offset of the row version, from the first three bytes of a record.
 #[inline(always)]
 pub(super) fn read_head([flags, low, high]: [u8; 3]) -> (usize, usize) {
     if flags & LONG_HEAD == 0 {
         return (low.into(), 2);
     }
+
     let mark_bytes = if high & MARKED == 0 { 0 } else { SourceMark::BYTES };
-    (u16::from_le_bytes([low, high & !MARKED]).into(), MARK_AT + mark_bytes)
+    let key_len = u16::from_le_bytes([low, high & !MARKED]);
+    (key_len.into(), MARK_AT + mark_bytes)
 }
 
-/// The parts of a record.
+/// The content of a record in unpacked form. To change a row, take its [parts](Record::parts), edit them, and
+/// [pack](Record::new) them again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parts<'a> {
     /// The packed key.
     pub key: &'a [u8],
     /// A packed row, or opaque bytes.
     pub value: &'a [u8],
-    /// The seq of the entry that wrote the row.
+    /// The sequence number of the log entry that wrote the row.
     pub row_version: RowVersion,
     /// When the row expires, in partition time.
     pub expires_at: Option<Timestamp>,
     /// Whether a score is missing and will be computed later.
     pub unscored: bool,
-    /// The source that has put the row, if a resync may remove it.
+    /// The tag of the source connector that has written the row, if it leaves one.
     pub source_mark: Option<SourceMark>,
-    /// The origin of each score in the row; at most [`MAX_LINEAGE`].
+    /// The provenance of each binding's score in the row. A record keeps at most [`MAX_LINEAGE`].
     pub lineage: SmallVec<[Lineage<'a>; 2]>,
 }
 
@@ -97,12 +115,12 @@ impl Record {
         Record::pack(parts)
     }
 
-    /// A record of a key and a value alone, such as an event.
+    /// Packs a key and a value alone, such as an event.
     pub fn of(key: &[u8], value: &[u8]) -> Record {
         Record::with_version(key, value, RowVersion(0))
     }
 
-    /// A record of a key, a value and a version alone, such as a position.
+    /// Packs a key, a value and a version alone, such as a position.
     #[inline]
     pub(crate) fn with_version(key: &[u8], value: &[u8], row_version: RowVersion) -> Record {
         Record::pack(&Parts { row_version, ..Parts::of(key, value) })
@@ -110,32 +128,46 @@ impl Record {
 
     #[inline(always)]
     fn pack(parts: &Parts<'_>) -> Record {
-        let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
-        let with_job = lineage::is_by_job(kept);
+        let scores = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
+        let with_job = lineage::is_by_job(scores);
+
+        // The version is stored without its leading zero bytes. Version 0 takes one byte too.
         let version = parts.row_version.0.to_le_bytes();
         let version_len = (parts.row_version.0 | 1).ilog2() as usize / 8 + 1;
+
         let mut flags = (version_len - 1) as u8;
         flags |= if parts.unscored { UNSCORED } else { 0 };
         flags |= if parts.expires_at.is_some() { EXPIRES } else { 0 };
-        flags |= if kept.is_empty() { 0 } else { LINEAGE };
+        flags |= if scores.is_empty() { 0 } else { LINEAGE };
         flags |= if with_job { BY_JOB } else { 0 };
+
+        // The second byte of the key length is stored only if it is not 0.
         let [low, high] = (parts.key.len() as u16).to_le_bytes();
         let high = if parts.source_mark.is_some() { high | MARKED } else { high };
-        let mut head = [0; MARK_AT + SourceMark::BYTES + 8];
-        let mut version_at = if high == 0 { 2 } else { MARK_AT };
-        head[..MARK_AT].copy_from_slice(&[if high == 0 { flags } else { flags | LONG_HEAD }, low, high]);
-        if let Some(mark) = parts.source_mark {
-            version_at = MARK_AT + SourceMark::BYTES;
-            head[MARK_AT..version_at].copy_from_slice(&mark.pack());
+        let mut version_offset = 2;
+        if high != 0 {
+            flags |= LONG_HEAD;
+            version_offset = MARK_AT;
         }
-        head[version_at..][..8].copy_from_slice(&version);
-        let expiry = parts.expires_at.map(|at| at.0.to_le_bytes());
-        let head = &head[..version_at + version_len];
+
+        // Assemble all that precedes the key. Each field is copied at its full size: the version overwrites
+        // an unused `high`, and its own leading zeros are cut off at the end.
+        let mut head = [0; MARK_AT + SourceMark::BYTES + 8];
+        head[..MARK_AT].copy_from_slice(&[flags, low, high]);
+        if let Some(mark) = parts.source_mark {
+            version_offset = MARK_AT + SourceMark::BYTES;
+            head[MARK_AT..version_offset].copy_from_slice(&mark.pack());
+        }
+        head[version_offset..][..8].copy_from_slice(&version);
+        let head = &head[..version_offset + version_len];
+
+        // The expiry section has eight bytes, or none.
+        let expiry = parts.expires_at.map(|time| time.0.to_le_bytes());
         let expiry = expiry.as_slice().as_flattened();
-        if kept.is_empty() {
+        if scores.is_empty() {
             return Record(CountedBytes::new([head, parts.key, parts.value, expiry]));
         }
-        Record(CountedBytes::new([head, parts.key, parts.value, expiry, &lineage::pack(kept)]))
+        Record(CountedBytes::new([head, parts.key, parts.value, expiry, &lineage::pack(scores)]))
     }
 
     /// Copies packed bytes from another node, if they are valid.
@@ -147,15 +179,21 @@ impl Record {
         Record(CountedBytes::new([row.bytes()]))
     }
 
-    /// Whether there is no other handle of it.
+    /// Whether this is the only handle of the record.
     pub(super) fn is_unique(&self) -> bool {
         self.0.is_unique()
     }
 
-    /// Overwrites it in place, if there is no other handle and the sizes are equal. Returns whether it did.
+    /// Overwrites the record in place, if this is its only handle and `row` has the same size. Returns
+    /// whether it did.
     pub(super) fn overwrite(&mut self, row: &RecordRef<'_>) -> bool {
-        let bytes = self.0.get_mut().filter(|bytes| bytes.len() == row.bytes().len());
-        bytes.map(|bytes| bytes.copy_from_slice(row.bytes())).is_some()
+        match self.0.get_mut() {
+            Some(bytes) if bytes.len() == row.bytes().len() => {
+                bytes.copy_from_slice(row.bytes());
+                true
+            }
+            _ => false,
+        }
     }
 
     /// The packed key.
@@ -179,7 +217,7 @@ impl Record {
         Ok((RowRef::trusted(schema, self.value())?, KeyRef::from_packed(self.key())?))
     }
 
-    /// The seq of the entry that wrote the row.
+    /// The sequence number of the log entry that wrote the row.
     pub fn row_version(&self) -> RowVersion {
         let layout = self.layout();
         let packed = &self.bytes()[layout.version..layout.key];
@@ -200,17 +238,19 @@ impl Record {
         self.flags() & UNSCORED != 0
     }
 
-    /// The source that has put the row, if a resync may remove it.
+    /// The tag of the source connector that has written the row, if it has left one.
     #[inline]
     pub(crate) fn source_mark(&self) -> Option<SourceMark> {
+        // Without a tag, this range is empty or invalid.
         let packed = self.bytes().get(MARK_AT..self.layout().version)?;
         packed.try_into().ok().map(SourceMark::unpack)
     }
 
-    /// Whether a binding has yet to store reasons in the row.
+    /// Whether a binding has yet to store reasons in the row: the features that have moved its score most.
     pub fn is_owed_reasons(&self) -> bool {
-        let lineage = self.split_lineage().1;
-        lineage.has_notes() && lineage.unpack().any(|from| from.owed_reasons.is_some())
+        // Owed reasons are recorded in a note, so a lineage without notes need not be decoded.
+        let (_, lineage) = self.split_lineage();
+        lineage.has_notes() && lineage.unpack().any(|score| score.owed_reasons.is_some())
     }
 
     /// Whether a score or its reasons will be added to the row later.
@@ -222,19 +262,19 @@ impl Record {
     /// Whether the row has an expiry time, and that is before `time`.
     #[inline]
     pub(crate) fn expires_before(&self, time: Timestamp) -> bool {
-        self.expires_at().is_some_and(|at| at < time)
+        self.expires_at().is_some_and(|expiry| expiry < time)
     }
 
-    /// The origin of each score in the row.
+    /// The provenance of each binding's score in the row.
     #[inline]
     pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage<'_>> {
         self.split_lineage().1.unpack()
     }
 
-    /// The origin of one binding's scores; none if the binding has not seen the row.
+    /// The provenance of one binding's scores, or `None` if the binding has not seen the row.
     #[inline]
     pub fn lineage_of(&self, binding: BindingId) -> Option<Lineage<'_>> {
-        self.lineage().find(|from| from.binding == binding)
+        self.lineage().find(|lineage| lineage.binding == binding)
     }
 
     /// Whether this job has scored the row under this binding.
@@ -256,7 +296,7 @@ impl Record {
         }
     }
 
-    /// Its size in bytes, without the allocator's overhead.
+    /// The size of the packed bytes, without the allocator's overhead.
     #[inline]
     pub fn size(&self) -> usize {
         self.bytes().len()
@@ -267,11 +307,14 @@ impl Record {
         RecordRef::from(self).digest(seed)
     }
 
-    /// Software prefetch: reads the beginnings of all records, and then their middles and ends.
+    /// Loads records into the CPU's cache: first the beginnings of all, and then their middles and ends.
+    ///
+    /// The loads of one pass do not depend on each other, so their cache misses overlap. The sums mean
+    /// nothing; they only keep the compiler from removing the loads.
     pub(crate) fn prefetch(records: &[&Record]) {
-        let rest = |bytes: &[u8]| usize::from(bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]);
+        let read_middle_and_end = |bytes: &[u8]| usize::from(bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]);
         black_box(records.iter().map(|record| record.size()).sum::<usize>());
-        black_box(records.iter().map(|record| rest(record.bytes())).sum::<usize>());
+        black_box(records.iter().map(|record| read_middle_and_end(record.bytes())).sum::<usize>());
     }
 
     /// Whether both are handles of the same memory.
@@ -288,16 +331,21 @@ impl Record {
         self.bytes()[0]
     }
 
-    /// The bytes before the lineage, and the lineage.
+    /// Splits the record into the bytes before the lineage, and the lineage, which may be empty.
     #[inline(always)]
     fn split_lineage(&self) -> (&[u8], PackedLineage<'_>) {
         let bytes = self.bytes();
         let flags = self.flags();
-        let split = (flags & LINEAGE != 0).then(|| PackedLineage::split(bytes, flags & BY_JOB != 0));
-        split.flatten().unwrap_or((bytes, PackedLineage::default()))
+        if flags & LINEAGE != 0
+            && let Some(split) = PackedLineage::split(bytes, flags & BY_JOB != 0)
+        {
+            return split;
+        }
+        (bytes, PackedLineage::default())
     }
 
-    /// Inlined, so that a look at the version does not read the end of the record.
+    /// Locates the sections. It is always inlined, so that unused offsets are not computed: reading the
+    /// version then does not touch the end of the record.
     #[inline(always)]
     fn layout(&self) -> Layout {
         let bytes = self.bytes();
@@ -305,19 +353,23 @@ impl Record {
             *bytes.first_chunk::<3>().expect("a record has flags, a length and a version");
         let (key_len, version) = read_head(head);
         let key = version + usize::from(flags & VERSION_BYTES) + 1;
-        let mut end = self.split_lineage().0.len();
+
+        let (before_lineage, _) = self.split_lineage();
+        let mut end = before_lineage.len();
         if flags & EXPIRES != 0 {
             end -= 8;
         }
+
         Layout { version, key, value: key + key_len, end }
     }
 }
 
-/// The offsets of the sections; `end` is the end of the value.
+/// The offsets at which the sections of a record begin.
 struct Layout {
     version: usize,
     key: usize,
     value: usize,
+    /// The end of the value. The expiry time begins here, if there is one.
     end: usize,
 }
 
@@ -384,6 +436,7 @@ mod tests {
                 lineage: lineage.collect(),
             })
         };
+
         let without = scored(&[]).size();
         assert_eq!(scored(&[None]).size(), without + 12 + 1);
         assert_eq!(scored(&[None, None]).size(), without + 24 + 1);
@@ -438,12 +491,14 @@ mod tests {
                     .collect(),
             };
             let record = Record::new(&parts);
+
             for lineage in &parts.lineage {
                 for job in (1..9).map(JobId) {
                     let named = |other: &Lineage<'_>| other.binding == lineage.binding && other.job == Some(job);
                     prop_assert_eq!(record.is_scored_by(job, lineage.binding), parts.lineage.iter().any(named));
                 }
             }
+
             let read = record.parts();
             prop_assert_eq!(read.source_mark, parts.source_mark);
             prop_assert_eq!((read.key, read.value, &read.lineage[..]), (parts.key, parts.value, &parts.lineage[..]));

@@ -1,17 +1,30 @@
-//! The eight bytes that a source may keep with a row.
+//! The source tag: eight bytes that a source connector may store with a row that it writes.
 //!
-//! In a state map they tell a resync which rows its source has put (protocol rule 98). Events are never
-//! swept, so in an event map they hold the origin's position of the row's last label change instead (rule
-//! 97).
+//! The tag has one of two meanings, depending on the kind of map:
+//!
+//! - In a *state map*, whose rows every write replaces, it names the source and the *split* (one ordered
+//!   sequence of the source's records) that have put the row. A *resync* reads the whole upstream table again
+//!   through a new split, and then removes the rows that still have the tag of an older one (protocol rule
+//!   98).
+//! - In an *event map*, a resync removes nothing. There the tag holds the position, in the upstream
+//!   database's log, of the last change to the row's labels, so that an earlier change that is read again can
+//!   be skipped (protocol rule 97).
+//!
+//! Both forms keep only the low bits of their numbers, which therefore wrap around. They are compared by
+//! serial number arithmetic (RFC 1982): a number is earlier than those that are less than half the range
+//! ahead of it.
 
 use embergrid_types::{ConnectorId, SplitId};
 
-/// The low bits of a position that are kept. The other bits of the mark are the low ones of the source's id.
+/// The number of low bits that a tag keeps of a position. Its other 16 bits are the low ones of the source's
+/// id.
 const POSITION_BITS: u32 = 48;
 const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 
-/// The source that has put a row, and the split of that record, with the low 32 bits of each; or
-/// [a position](Self::at_position).
+/// The source tag of a row.
+///
+/// In a state map, the fields are the low 32 bits of the source and of the split. In an event map, both
+/// together hold [a position](Self::at_position). The tag itself does not record which form it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceMark {
     source: u32,
@@ -21,6 +34,7 @@ pub struct SourceMark {
 impl SourceMark {
     pub(super) const BYTES: usize = 8;
 
+    /// The tag of a row in a state map. `source` is a hash of the source's name and its upstream table.
     pub(crate) fn new(source: u64, split: SplitId) -> Self {
         SourceMark { source: source as u32, split: split.0 as u32 }
     }
@@ -29,25 +43,27 @@ impl SourceMark {
         self.source == other.source
     }
 
-    /// Whether both are of one source, and this split was opened first. Splits are compared as serial numbers
-    /// (RFC 1982).
+    /// Whether both tags are of the same source, and this one's split was opened first.
     pub(crate) fn precedes(self, other: SourceMark) -> bool {
-        self.shares_source(other) && other.split.wrapping_sub(self.split).cast_signed() > 0
+        let distance = other.split.wrapping_sub(self.split).cast_signed();
+        self.shares_source(other) && distance > 0
     }
 
-    /// The mark of a change that a source has read at this position of its origin's log.
+    /// The tag of a row in an event map, for a change that `source` has read at this position of the upstream
+    /// log.
     pub(crate) fn at_position(source: ConnectorId, position: u64) -> Self {
-        let both = (source.0 << POSITION_BITS) | (position & POSITION_MASK);
-        Self::unpack(both.to_le_bytes())
+        let bits = (source.0 << POSITION_BITS) | (position & POSITION_MASK);
+        Self::unpack(bits.to_le_bytes())
     }
 
-    /// Whether both are positions of one source, and this one is earlier. Positions are compared as serial
-    /// numbers too.
+    /// Whether both tags are positions of the same source, and this one is earlier.
     pub(crate) fn is_earlier_position(self, other: SourceMark) -> bool {
         let this = u64::from_le_bytes(self.pack());
         let other = u64::from_le_bytes(other.pack());
+
+        let is_same_source = this >> POSITION_BITS == other >> POSITION_BITS;
         let distance = other.wrapping_sub(this) & POSITION_MASK;
-        this >> POSITION_BITS == other >> POSITION_BITS && (1..=POSITION_MASK / 2).contains(&distance)
+        is_same_source && (1..=POSITION_MASK / 2).contains(&distance)
     }
 
     pub(super) fn pack(self) -> [u8; Self::BYTES] {
@@ -55,8 +71,8 @@ impl SourceMark {
     }
 
     pub(super) fn unpack(packed: [u8; Self::BYTES]) -> Self {
-        let both = u64::from_le_bytes(packed);
-        SourceMark { source: (both >> 32) as u32, split: both as u32 }
+        let bits = u64::from_le_bytes(packed);
+        SourceMark { source: (bits >> 32) as u32, split: bits as u32 }
     }
 }
 

@@ -1,8 +1,18 @@
 //! The hash table of one map in one partition.
 //!
-//! A `DashMap` of record handles, used through its raw shards. A slot takes eight bytes, because the key is
-//! in the record and not stored a second time. The hash function has a fixed seed, so that a simulation can
-//! be reproduced.
+//! The store's single writer changes it, while readers on any thread find rows in it. It is a `DashMap` of
+//! record handles, used through its raw shards, each of which has its own lock. A slot takes eight bytes,
+//! because the key is in the record and not stored a second time. The hash function has a fixed seed, so that
+//! a simulation can be reproduced.
+//!
+//! With every change, the table also maintains:
+//! - a checksum by which replicas are compared, and the size of its rows;
+//! - a [`Summary`] of the rows that expire or lack a score;
+//! - if the map needs them, an [`AffinityIndex`] for queries, [`Uses`] for eviction and [`Ages`] for idle
+//!   rows.
+//!
+//! The table of an *outbox*, which holds events until they are delivered to other partitions, has the same
+//! interface, but keeps its records in a [`RecordQueue`].
 
 use std::sync::{
     OnceLock,
@@ -20,23 +30,26 @@ use super::{
     uses::Uses,
 };
 
-/// The shards of a table. Few, because there is a table for every map and partition.
+/// The number of shards in a table. It is small, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
 
-/// Longer rows are not overwritten in place: readers would wait while they are hashed and copied.
+/// The largest row that is overwritten in place. Readers of the shard wait while such a row is hashed and
+/// copied.
 const MAX_IN_PLACE_BYTES: usize = 1_024;
-/// Smaller shards grow when they are full.
+/// The number of buckets from which a shard grows early: see [`Table::is_due_to_grow`]. Smaller shards grow
+/// when they are full.
 const STAGGERED_BUCKETS: usize = 64;
-/// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take
-/// longer.
+/// The number of random rows among which one is chosen for eviction. More would come closer to the least used
+/// row of all, and take longer.
 const SAMPLES: usize = 5;
-/// The number of random probes for those samples. One in ten finds a row; fewer, if many rows were removed.
+/// The most random probes that are made to find those samples. One in ten finds a row, or fewer if many rows
+/// were removed.
 const PROBES: usize = 256;
 
 /// The content of a `DashMap` shard, which has a lock of its own.
 pub(super) type Shard = RawTable<(Record, SharedValue<()>)>;
 
-/// The seed of a partition's tables.
+/// The seed with which all tables of a partition hash their keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seed(pub(super) u64);
 
@@ -50,8 +63,8 @@ impl KeyHash {
         self.0
     }
 
-    /// The index of the key's shard. A shard uses the highest seven bits and the lowest ones, so this takes
-    /// the next highest.
+    /// The index of the key's shard. Within a shard, hashbrown uses the highest seven bits of the hash as a
+    /// tag and the lowest ones to choose a bucket. So this takes the bits below the tag.
     #[inline]
     pub(crate) fn shard(self) -> usize {
         ((self.0 << 7) >> (u64::BITS - SHARDS.ilog2())) as usize
@@ -71,29 +84,33 @@ struct Share {
     bytes: u64,
 }
 
+/// The rows of one map in one partition.
+///
+/// Only the writer changes the atomic counters, so it updates them with a load and a store.
 pub(super) struct Table {
     seed: Seed,
     map: MapId,
-    /// The sum of the records' digests. Only the writer changes it.
+    /// The wrapping sum of the records' digests. It does not depend on the order in which they were stored.
     checksum: AtomicU64,
-    /// The sum of their sizes. Only the writer changes it.
+    /// The sum of the records' sizes.
     bytes: AtomicU64,
-    /// The number of keys with an affinity. Only the writer changes it.
+    /// The number of keys that have an affinity, a part that chooses their partition.
     affinities: AtomicU64,
     summary: Summary,
     index: Option<Box<AffinityIndex>>,
-    /// None until the first eviction.
+    /// The read frequencies of the rows, which are tracked from the first eviction on.
     uses: OnceLock<Uses>,
-    /// None until the first sweep for idle rows.
+    /// The ages of the rows, which are tracked from the first sweep for idle rows on.
     ages: OnceLock<Box<Ages>>,
-    /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or
-    /// none.
+    /// The shards, which are allocated for the first row: even empty ones take memory, and most maps have
+    /// rows in few partitions or none.
     records: OnceLock<Records>,
-    /// An outbox has its records here instead.
+    /// The records of an outbox, which leaves `records` unused. `None` for all other tables.
     queue: Option<Box<RwLock<RecordQueue>>>,
 }
 
-/// It is given hashes and computes none, so that its own hasher takes no memory.
+/// The shards of a table. Every access passes in its hash, so the map's own hasher is never used, and is one
+/// that takes no memory.
 type Records = DashMap<Record, (), Xxh3DefaultBuilder>;
 
 impl Table {
@@ -113,6 +130,7 @@ impl Table {
         }
     }
 
+    /// Returns the shards, and allocates them if the table has never had a row.
     fn records(&self) -> &Records {
         self.records.get_or_init(|| DashMap::with_hasher_and_shard_amount(Xxh3DefaultBuilder, SHARDS))
     }
@@ -139,7 +157,7 @@ impl Table {
         self.affinities.load(Ordering::Relaxed) > 0
     }
 
-    /// Counts a key that is added (1) or removed (-1).
+    /// Updates the number of keys with an affinity, for a key that is added (`change` is 1) or removed (-1).
     fn count_affinity(&self, key: &[u8], change: i64) {
         if affinity_of(key).is_some() {
             let count = self.affinities.load(Ordering::Relaxed).wrapping_add_signed(change);
@@ -147,21 +165,24 @@ impl Table {
         }
     }
 
-    fn share(&self, record: RecordRef<'_>) -> Share {
+    fn share_of(&self, record: RecordRef<'_>) -> Share {
         Share { digest: record.digest(u64::from(self.map.0)), bytes: record.bytes().len() as u64 }
     }
 
-    /// Updates the sums for a record that was added, and one that was removed.
-    fn note(&self, added: Share, removed: Share) {
+    /// Updates the checksum and the size for one record that was added and one that was removed. The default
+    /// share stands for no record.
+    fn update_sums(&self, added: Share, removed: Share) {
         let checksum = self.checksum().wrapping_add(added.digest).wrapping_sub(removed.digest);
         self.checksum.store(checksum, Ordering::Relaxed);
+
         let bytes = self.bytes().wrapping_add(added.bytes).wrapping_sub(removed.bytes);
         self.bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// Finds a row without counting that as a use of it.
     pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         match &self.queue {
-            None => find(&self.locate(hash)?.read(), hash, key),
+            None => find_in(&self.locate(hash)?.read(), hash, key),
             Some(queue) => queue.read().find(key),
         }
     }
@@ -170,7 +191,7 @@ impl Table {
     pub(super) fn find_by_hash(&self, hash: KeyHash) -> SmallVec<[Record; 1]> {
         let mut found = SmallVec::new();
         if let Some(shard) = self.locate(hash) {
-            // No candidate is accepted, so that the lookup visits all of them.
+            // The closure accepts no candidate, so that the search visits all of them.
             shard.read().get(hash.0, |(row, _)| {
                 if self.seed.hash(row.key()) == hash {
                     found.push(row.clone());
@@ -181,10 +202,11 @@ impl Table {
         found
     }
 
-    /// Finds a row for a client, which counts as a use of it.
+    /// Finds a row for a client. That counts as a use, which protects the row from eviction and from expiring
+    /// as idle.
     pub(super) fn read(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         if let Some(uses) = self.uses.get() {
-            uses.note(hash);
+            uses.record_read(hash);
         }
         self.touch(hash);
         self.find(hash, key)
@@ -204,84 +226,99 @@ impl Table {
     /// Raises the age of every row of a shard. Returns the rows that are older than `max_age`.
     pub(super) fn age_shard(&self, index: usize, max_age: u8) -> Vec<Record> {
         let ages = self.ages.get_or_init(Box::default);
-        let rows = self.shard(index).into_iter().flatten();
-        rows.filter(|row| ages.raise(self.seed.hash(row.key())) > max_age).collect()
+        let rows = self.shard(index).unwrap_or_default();
+        let mut idle = Vec::new();
+        for row in rows {
+            let age = ages.raise(self.seed.hash(row.key()));
+            if age > max_age {
+                idle.push(row);
+            }
+        }
+        idle
     }
 
-    /// A row to evict: of a few random ones the one that was read least, and of those the one that was
-    /// written first. None if there are no rows.
+    /// Chooses a row to evict, by sampled LFU: the least read of a few random rows, and among equals the one
+    /// that was written first. Returns `None` if there are no rows.
     pub(super) fn eviction_candidate(&self, mut random: u64) -> Option<Record> {
         let uses = self.uses.get_or_init(Uses::new);
+
+        // Sample by probing with random hashes and accepting any key. A probe finds a row if it matches the
+        // seven bits of the row's hash that hashbrown keeps beside the slot.
         let mut samples: SmallVec<[Record; SAMPLES]> = SmallVec::new();
         for _ in 0..PROBES {
-            // A row is found by any hash that shares the few bits of it which the table keeps beside the
-            // slot.
             random = xxh3_64_with_seed(&random.to_le_bytes(), self.seed.0);
-            let shard = shard(self.records.get()?, KeyHash(random)).read();
-            samples.extend(shard.get(random, |_| true).map(|(record, _)| record.clone()));
+            let shard = shard_of(self.records.get()?, KeyHash(random)).read();
+            if let Some((record, _)) = shard.get(random, |_| true) {
+                samples.push(record.clone());
+            }
             if samples.len() == SAMPLES {
                 break;
             }
         }
+
+        // If all probes have missed, there are few rows, if any. So it is cheap to copy each shard and take
+        // one.
         if samples.is_empty() {
-            // There are few rows, if any.
             samples.extend((0..SHARDS).filter_map(|index| self.shard(index)?.pop()));
         }
-        let rank = |record: &Record| (uses.of(self.seed.hash(record.key())), record.row_version());
-        let chosen = samples.into_iter().min_by_key(rank)?;
-        uses.note_eviction();
+
+        let chosen = samples.into_iter().min_by_key(|record| {
+            let reads = uses.read_count(self.seed.hash(record.key()));
+            (reads, record.row_version())
+        })?;
+        uses.record_eviction();
         Some(chosen)
     }
 
-    /// Stores a row. `visit_old` sees the one that it replaces, under the shard's lock.
+    /// Stores a row. If it replaces another, `visit_old` is called with that one, under the shard's lock.
     #[inline]
     pub(super) fn insert(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
         if let Some(queue) = &self.queue {
             let old = queue.write().insert(row.to_record()).inspect(visit_old);
-            return self.note(self.share(row), old.map(|old| self.share((&old).into())).unwrap_or_default());
+            let added = self.share_of(row);
+            let removed = old.map(|old| self.share_of((&old).into())).unwrap_or_default();
+            self.update_sums(added, removed);
+            return;
         }
-        let handle = (self.index.is_some() || self.ages().is_some()).then(|| row.to_record());
-        if let Some(record) = &handle {
-            self.update_age_and_index(hash, record);
-        }
-        self.replace(hash, handle.as_ref().map_or(row, RecordRef::from), visit_old);
+
+        // The index and the ages need an owned record. The shard is then given that one, so that it shares
+        // its memory with the index.
+        let needs_handle = self.index.is_some() || self.ages().is_some();
+        let handle = if needs_handle { Some(row.to_record()) } else { None };
+        let row = match &handle {
+            Some(record) => {
+                self.update_age_and_index(hash, record);
+                RecordRef::from(record)
+            }
+            None => row,
+        };
+        self.insert_into_shard(hash, row, visit_old);
     }
 
     fn update_age_and_index(&self, hash: KeyHash, record: &Record) {
-        // A score that is added later keeps the version, and is no access.
+        // Only a write, which changes the row's version, resets the age. A score that is added later keeps
+        // the version, and does not count as an access.
         if let Some(ages) = self.ages()
             && self.find(hash, record.key()).is_some_and(|old| old.row_version() != record.row_version())
         {
             ages.reset(hash);
         }
+
         if let Some(index) = &self.index {
             index.insert(record);
         }
     }
 
-    /// A row that nobody else holds is overwritten in place: readers take their handles under the same lock.
+    /// Adds a row to its shard or replaces the one with its key, and updates the sums and the summary.
     #[inline]
-    fn replace(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
-        let added = self.share(row);
+    fn insert_into_shard(&self, hash: KeyHash, row: RecordRef<'_>, visit_old: impl FnOnce(&Record)) {
+        let added = self.share_of(row);
         let key = row.key();
-        let mut shard = shard(self.records(), hash).write();
-        if let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) {
-            visit_old(stored);
-            self.summary.remove(stored);
-            if stored.size() <= MAX_IN_PLACE_BYTES && !row.is_shared() {
-                self.note(added, self.share((&*stored).into()));
-                if !stored.overwrite(&row) {
-                    *stored = row.to_record();
-                }
-                self.summary.add(hash.shard(), stored);
-            } else {
-                let old = std::mem::replace(stored, row.to_record());
-                self.summary.add(hash.shard(), stored);
-                drop(shard);
-                self.note(added, self.share((&old).into()));
-            }
-        } else {
-            self.note(added, Share::default());
+        let mut shard = shard_of(self.records(), hash).write();
+
+        let Some((stored, _)) = shard.get_mut(hash.0, |(stored, _)| stored.key() == key) else {
+            // The key is new.
+            self.update_sums(added, Share::default());
             self.count_affinity(key, 1);
             if self.is_due_to_grow(&shard) {
                 self.grow(&mut shard);
@@ -289,36 +326,69 @@ impl Table {
             let record = row.to_record();
             self.summary.add(hash.shard(), &record);
             self.add(&mut shard, hash, record);
+            return;
+        };
+
+        visit_old(stored);
+        self.summary.remove(stored);
+        if stored.size() <= MAX_IN_PLACE_BYTES && !row.is_shared() {
+            // Try to reuse the old row's allocation. That works if the sizes are equal and nobody else has a
+            // handle of it. No reader can get one meanwhile, because readers take their handles under this
+            // lock.
+            self.update_sums(added, self.share_of((&*stored).into()));
+            if !stored.overwrite(&row) {
+                *stored = row.to_record();
+            }
+            self.summary.add(hash.shard(), stored);
+        } else {
+            // Swap the handles, and release the lock before the old row is hashed.
+            let old = std::mem::replace(stored, row.to_record());
+            self.summary.add(hash.shard(), stored);
+            drop(shard);
+            self.update_sums(added, self.share_of((&old).into()));
         }
     }
 
+    /// Puts a record into a free slot. The shard must not have its key yet.
     fn add(&self, shard: &mut Shard, hash: KeyHash, record: Record) {
         shard.insert(hash.0, (record, SharedValue::new(())), |(stored, _)| self.seed.hash(stored.key()).0);
     }
 
-    /// Staggered growth. Partitions fill evenly, so all would rehash at the same moment. Instead each grows
-    /// at its own load, between seven eighths of its capacity and all of it.
+    /// Whether a shard should grow before it takes another row.
+    ///
+    /// Growth is staggered. Partitions fill evenly, so all would otherwise rehash at the same moment. Instead
+    /// each grows at a load that its seed chooses, between seven eighths of its capacity and all of it.
     fn is_due_to_grow(&self, shard: &Shard) -> bool {
+        // hashbrown fills at most seven eighths of its buckets.
         let capacity = shard.buckets() / 8 * 7;
-        let early = capacity * usize::from((self.seed.0 as u8).reverse_bits()) / 2_048;
-        shard.buckets() >= STAGGERED_BUCKETS && shard.len() + early >= capacity
+        // The jitter is below 256, so the headroom is below an eighth of the capacity.
+        let jitter = usize::from((self.seed.0 as u8).reverse_bits());
+        let headroom = capacity * jitter / 2_048;
+        shard.buckets() >= STAGGERED_BUCKETS && shard.len() + headroom >= capacity
     }
 
-    /// Doubles a shard. Keys are in the records, which are prefetched: the table's own rehash would wait for
-    /// one at a time.
+    /// Doubles a shard.
+    ///
+    /// Rehashing reads every key, and the keys are in the records. hashbrown's own rehash would wait for one
+    /// cache miss after the other, so this loads the records in batches.
     #[cold]
     fn grow(&self, shard: &mut Shard) {
-        let mut rest = std::mem::replace(shard, Shard::with_capacity(shard.buckets()))
-            .into_iter()
-            .map(|(record, _)| record);
-        while rest.len() > 0 {
+        // To hold one row for each of the present buckets, hashbrown allocates twice as many.
+        let old = std::mem::replace(shard, Shard::with_capacity(shard.buckets()));
+
+        let mut records = old.into_iter().map(|(record, _)| record);
+        while records.len() > 0 {
             let batch: SmallVec<[Record; 2 * PREFETCH_BATCH]> =
-                rest.by_ref().take(2 * PREFETCH_BATCH).collect();
+                records.by_ref().take(2 * PREFETCH_BATCH).collect();
+            // Reading the sizes loads the beginnings of the records, where the keys are.
             std::hint::black_box(batch.iter().map(Record::size).sum::<usize>());
-            batch.into_iter().for_each(|record| self.add(shard, self.seed.hash(record.key()), record));
+            for record in batch {
+                self.add(shard, self.seed.hash(record.key()), record);
+            }
         }
     }
 
+    /// Removes the row of a key, and returns it.
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         let record = match &self.queue {
             None => {
@@ -329,44 +399,57 @@ impl Table {
             }
             Some(queue) => queue.write().remove(key)?,
         };
+
         if let Some(index) = &self.index {
             index.remove(&record);
         }
         self.count_affinity(key, -1);
+        // Resetting the row's age removes its entry from the ages.
         self.touch(hash);
-        self.note(Share::default(), self.share((&record).into()));
+        self.update_sums(Share::default(), self.share_of((&record).into()));
         Some(record)
     }
 
-    /// Removes the records of an outbox up to a version.
+    /// Removes the records of an outbox whose version is at most `upto`.
     pub(super) fn trim(&self, upto: RowVersion) {
         if let Some(queue) = &self.queue {
-            queue.write().trim(upto, |record| self.note(Share::default(), self.share((&record).into())));
+            queue.write().trim(upto, |record| {
+                let removed = self.share_of((&record).into());
+                self.update_sums(Share::default(), removed);
+            });
         }
     }
 
-    /// The shard of a key; none while the table has never had a row.
+    /// Returns the shard of a key, or `None` while the table has never had a row.
     #[inline]
     pub(super) fn locate(&self, hash: KeyHash) -> Option<&RwLock<Shard>> {
-        Some(shard(self.records.get()?, hash))
+        Some(shard_of(self.records.get()?, hash))
     }
 
-    /// The handles of one shard, copied under its lock; none past the last shard.
+    /// Returns the handles of one shard, copied under its lock, or `None` past the last shard.
     pub(super) fn shard(&self, index: usize) -> Option<Vec<Record>> {
-        if let (Some(queue), 0) = (&self.queue, index) {
+        // An outbox presents all its records as shard 0.
+        if let Some(queue) = &self.queue
+            && index == 0
+        {
             return Some(queue.read().to_vec());
         }
-        let Some(records) = self.records.get() else { return self.has_shard(index).then(Vec::new) };
+
+        let Some(records) = self.records.get() else {
+            return if self.has_shard(index) { Some(Vec::new()) } else { None };
+        };
         let copy = records.shards().get(index)?.read().clone();
         Some(copy.into_iter().map(|(record, _)| record).collect())
     }
 
-    /// The handles of all shards, each copied under its lock. The rows are prefetched in batches: raising
-    /// their reference counts would wait for one at a time.
+    /// Returns the handles of all shards, each copied under its lock.
     pub(super) fn rows(&self) -> Vec<Record> {
         if let Some(queue) = &self.queue {
             return queue.read().to_vec();
         }
+
+        // Cloning a handle writes to the row's reference count. The rows are prefetched in batches, so that
+        // this does not wait for one cache miss after the other.
         let mut rows = Vec::with_capacity(self.len());
         let mut entries = self.records.get().into_iter().flatten().peekable();
         while entries.peek().is_some() {
@@ -394,8 +477,8 @@ impl Table {
                 rows.by_ref().take(2 * PREFETCH_BATCH).collect();
             Record::prefetch(&batch);
             for row in batch {
-                if let Some(at) = row.expires_at() {
-                    earliest = Some(earliest.map_or(at, |earliest| earliest.min(at)));
+                if let Some(expiry) = row.expires_at() {
+                    earliest = Some(earliest.map_or(expiry, |earliest| earliest.min(expiry)));
                 }
                 visit(row);
             }
@@ -405,12 +488,12 @@ impl Table {
         shard.len()
     }
 
-    /// Whether any row expires before `time`. Only the shards whose bounds allow that are searched, up to the
-    /// first such row.
+    /// Whether any row expires before `time`. A shard is searched only if its earliest expiry in the summary
+    /// is before `time`, and only up to the first such row.
     pub(super) fn has_expiry_before(&self, time: Timestamp) -> bool {
         let Some(records) = self.records.get() else { return false };
         for (index, shard) in records.shards().iter().enumerate() {
-            if self.summary.earliest_expiry(index).is_none_or(|at| at >= time) {
+            if self.summary.earliest_expiry(index).is_none_or(|bound| bound >= time) {
                 continue;
             }
             if rows_of(&shard.read()).any(|row| row.expires_before(time)) {
@@ -428,20 +511,21 @@ impl Table {
     }
 
     pub(super) fn len(&self) -> usize {
-        let shards = self.records.get().map_or(&[][..], |records| records.shards());
-        self.queue
-            .as_ref()
-            .map_or_else(|| shards.iter().map(|shard| shard.read().len()).sum(), |queue| queue.read().len())
+        if let Some(queue) = &self.queue {
+            return queue.read().len();
+        }
+        let Some(records) = self.records.get() else { return 0 };
+        records.shards().iter().map(|shard| shard.read().len()).sum()
     }
 }
 
 /// The shard of a key.
-fn shard(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
+fn shard_of(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
     &records.shards()[hash.shard()]
 }
 
-/// The rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference count of every
-/// row twice.
+/// Iterates over the rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference
+/// count of every row twice.
 #[allow(unsafe_code)]
 fn rows_of(shard: &Shard) -> impl Iterator<Item = &Record> {
     // SAFETY: the iterator and the references borrow the table, so it outlives them and does not change
@@ -449,6 +533,6 @@ fn rows_of(shard: &Shard) -> impl Iterator<Item = &Record> {
     unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) }
 }
 
-fn find(shard: &Shard, hash: KeyHash, key: &[u8]) -> Option<Record> {
+fn find_in(shard: &Shard, hash: KeyHash, key: &[u8]) -> Option<Record> {
     shard.get(hash.0, |(record, _)| record.key() == key).map(|(record, _)| record.clone())
 }

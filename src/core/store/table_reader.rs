@@ -1,4 +1,8 @@
-//! The reads of a query in one table. None counts as a use of a row, against its eviction or its `max_idle`.
+//! Read access to one table, for queries and jobs.
+//!
+//! [`Reader::read_table`] lets its caller make any number of reads in one map of a partition, and checks the
+//! primary's lease once for all of them. Unlike [`Reader::read`], these reads do not count as uses of the
+//! rows. So a query protects no row from eviction, or from expiring after the map's `max_idle`.
 
 use std::sync::Arc;
 
@@ -16,7 +20,10 @@ pub struct TableReader {
 }
 
 impl Reader {
-    /// Runs `read` on a map's table, and checks the lease as [`Reader::read`] does.
+    /// Runs `read` on a map's table.
+    ///
+    /// As in [`Reader::read`], the lease must have begun before the read, and must be valid after it.
+    /// `now_mono_us` reads the monotonic clock for that second check.
     pub fn read_table<T>(
         &self,
         map: MapId,
@@ -24,9 +31,12 @@ impl Reader {
         now_mono_us: impl FnOnce() -> u64,
     ) -> Result<T, NotServing> {
         self.begun()?;
+
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
         let found = read(&TableReader { table, seed: self.shared.seed });
-        self.check(now_mono_us()).map(|()| found)
+
+        self.check(now_mono_us())?;
+        Ok(found)
     }
 }
 
@@ -41,17 +51,17 @@ impl TableReader {
         self.table.len()
     }
 
-    /// All rows, in no order.
+    /// All rows, in no particular order.
     pub fn rows(&self) -> Vec<Record> {
         self.table.rows()
     }
 
-    /// Whether the key of any row has an affinity.
+    /// Whether the key of any row has an affinity, a part that chooses its partition.
     pub fn has_affinities(&self) -> bool {
         self.table.has_affinities()
     }
 
-    /// The index, if the map declares one.
+    /// The index of the rows by affinity, if the map declares one.
     pub fn index(&self) -> Option<&AffinityIndex> {
         self.table.index()
     }

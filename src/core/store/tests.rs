@@ -153,7 +153,8 @@ fn a_map_without_rows_is_read_like_any_other() {
     while let Some(cursor) = from {
         let (records, next) = reader.scan(MAP, cursor).unwrap();
         assert_eq!(records, []);
-        (shards, from) = (shards + 1, next);
+        shards += 1;
+        from = next;
     }
     assert_eq!(shards, 4);
     assert_eq!(reader.read(MAP, key.packed(), || 1), Ok(None));

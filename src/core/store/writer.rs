@@ -1,4 +1,12 @@
-//! The store's single writer, which applies committed entries.
+//! The store's single writer, through which a replica applies committed log entries to its rows.
+//!
+//! The store has a table for each map, and *hidden* tables for the grid's own state, such as window states
+//! and the watermarks of sources. The writer creates and drops these tables, and changes their rows. Its own
+//! reads check no lease.
+//!
+//! It also makes the [`Reader`]s for other threads, and publishes the lease that they check: the time until
+//! which this replica may serve as the primary. There is a new lease for each *tenure*, an uninterrupted
+//! period in that role.
 
 use std::sync::Arc;
 
@@ -17,7 +25,7 @@ pub struct Writer {
     shared: Arc<Shared>,
     /// A copy of the shared seed, which spares a cache miss.
     seed: Seed,
-    /// The writer's own copy of the shared index, which it can read without the lock.
+    /// The writer's own copy of the shared list of tables, which it can read without the lock.
     tables: Tables,
     /// The bytes of all rows.
     bytes: u64,
@@ -58,7 +66,8 @@ impl Writer {
         self.lease.serving_since()
     }
 
-    /// Sets that time, before the lease begins. Readers then refuse the rows that expire before it.
+    /// Sets [that time](Self::serving_since). Call it before the lease begins: readers then refuse the rows
+    /// that expire before it.
     pub(crate) fn set_serving_since(&mut self, time: Timestamp) {
         self.lease.set_serving_since(time);
     }
@@ -69,21 +78,27 @@ impl Writer {
         self.lease.is_overdue(table, row)
     }
 
-    /// Begins a new tenure. The previous lease ends for ever, and with it the readers that have it.
-    /// Rows may have been read at another primary meanwhile, so their ages are reset.
+    /// Begins a new tenure. The previous lease ends for ever, so the existing readers fail from now on.
     pub fn begin_tenure(&mut self, epoch: Epoch) {
         self.rejoin(self.lease.join, epoch);
     }
 
-    /// The same, as the store of another replica.
+    /// Like [`Self::begin_tenure`], for a store that is reused by a replica with the join id `join`.
     pub fn rejoin(&mut self, join: JoinId, epoch: Epoch) {
         self.lease.set(0);
 
-        self.tables.values().filter_map(|table| table.ages()).for_each(|ages| ages.reset_all());
+        // Rows may have been read at another primary meanwhile, so the ages no longer prove that they are
+        // idle.
+        for table in self.tables.values() {
+            if let Some(ages) = table.ages() {
+                ages.reset_all();
+            }
+        }
+
         self.lease = Arc::new(Lease::new(join, epoch));
     }
 
-    /// The key's hash, for the calls that follow.
+    /// Hashes a packed key. The other methods take this hash, so that an operation computes it only once.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         self.seed.hash(key)
     }
@@ -93,7 +108,8 @@ impl Writer {
         self.tables.get(&map)?.find(hash, key)
     }
 
-    /// The same for a client, which counts as a use of the row: against its eviction and its `max_idle`.
+    /// Like [`Self::find`], for a client. It counts as a use, which protects the row from eviction and from
+    /// expiring after the map's `max_idle`.
     pub fn read(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
         self.tables.get(&map)?.read(hash, key)
     }
@@ -114,19 +130,25 @@ impl Writer {
         self.tables.get(&map).map_or(0, |table| table.bytes())
     }
 
-    /// A row of a map to evict, among those that `random` leads to. It prefers rows that are seldom read.
+    /// Chooses a row of a map to evict, from a sample that `random` seeds. It prefers rows that are seldom
+    /// read.
     pub fn eviction_candidate(&self, map: MapId, random: u64) -> Option<Record> {
         self.tables.get(&map)?.eviction_candidate(random)
     }
 
-    /// The age of a row: the number of sweeps that have passed it since it was last read or written.
+    /// The age of a row: the number of sweeps for idle rows that have passed it since it was last read or
+    /// written.
     pub fn age(&self, map: MapId, hash: KeyHash) -> u8 {
-        self.tables.get(&map).and_then(|table| table.ages()).map_or(0, |ages| ages.of(hash))
+        match self.tables.get(&map).and_then(|table| table.ages()) {
+            Some(ages) => ages.get(hash),
+            None => 0,
+        }
     }
 
     /// Raises the age of every row of a shard. Returns the rows that are older than `max_age`.
     pub fn age_shard(&self, map: MapId, index: usize, max_age: u8) -> Vec<Record> {
-        self.tables.get(&map).map_or_else(Vec::new, |table| table.age_shard(index, max_age))
+        let Some(table) = self.tables.get(&map) else { return Vec::new() };
+        table.age_shard(index, max_age)
     }
 
     /// Resets the ages of all rows of a map.
@@ -153,9 +175,11 @@ impl Writer {
         self.tables.get(&map).map_or(0, |table| table.len())
     }
 
-    /// The maps that the store holds, by id.
+    /// The ids of the maps that the store holds, in ascending order and without the hidden tables.
     pub fn maps(&self) -> impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone + '_ {
-        self.tables().take(self.tables.len() - self.tables.range(MapId::HIDDEN..).count())
+        // Hidden tables have the highest ids, so they come last.
+        let hidden = self.tables.range(MapId::HIDDEN..).count();
+        self.tables().take(self.tables.len() - hidden)
     }
 
     /// The maps, and then their [hidden](MapId::HIDDEN) tables.
@@ -165,12 +189,14 @@ impl Writer {
 
     /// Visits the rows of one shard of a map without copying their handles, and returns their number.
     pub(crate) fn scan_shard(&self, map: MapId, index: usize, visit: impl FnMut(&Record)) -> usize {
-        self.tables.get(&map).map_or(0, |table| table.scan_shard(index, visit))
+        let Some(table) = self.tables.get(&map) else { return 0 };
+        table.scan_shard(index, visit)
     }
 
     /// The committed rows whose keys have this hash: one at most, unless keys collide.
     pub(crate) fn find_by_hash(&self, map: MapId, hash: KeyHash) -> SmallVec<[Record; 1]> {
-        self.tables.get(&map).map_or_else(SmallVec::new, |table| table.find_by_hash(hash))
+        let Some(table) = self.tables.get(&map) else { return SmallVec::new() };
+        table.find_by_hash(hash)
     }
 
     /// A lower bound of the expiry times in one shard of a map. None if no row there expires.
@@ -188,17 +214,19 @@ impl Writer {
         self.tables.get(&map)?.shard(index)
     }
 
-    /// A checksum over all rows, equal on replicas that hold the same. It is maintained with every change.
+    /// A checksum over all rows, which is equal on replicas that hold the same rows. It is maintained with
+    /// every change.
     pub fn checksum(&self) -> u64 {
         self.tables.values().fold(0, |sum, table| sum.wrapping_add(table.checksum()))
     }
 
-    /// The bytes of all rows, without what the tables and the allocator add.
+    /// The bytes of all rows, without the overhead of the tables and the allocator.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Removes all maps and rows. Every store has the tables of watermarks and job positions.
+    /// Removes all maps and rows. It leaves empty tables for the watermarks of sources and the positions of
+    /// jobs, which every store has.
     pub fn clear(&mut self) {
         let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
@@ -210,7 +238,7 @@ impl Writer {
         self.put_ref(map, hash, (&record).into(), |_| ());
     }
 
-    /// Stores a borrowed row, and shows `visit_old` the one that it replaces.
+    /// Stores a borrowed row. If it replaces another, `visit_old` is called with that one.
     #[inline]
     pub fn put_ref(
         &mut self,
@@ -227,27 +255,31 @@ impl Writer {
         self.change(map, |table| drop(table.remove(hash, key)));
     }
 
-    /// Removes the events of an outbox up to a version.
+    /// Removes the events of an outbox whose version is at most `upto`.
     pub fn trim(&mut self, outbox: MapId, upto: RowVersion) {
         self.change(outbox, |table| table.trim(upto));
     }
 
+    /// Applies `change` to a table, and keeps the store's size up to date. Does nothing if the table was
+    /// dropped.
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
         let table = match self.tables.get(&map) {
             Some(table) => table,
-            // A map without rolling features gets its table of marks with its first mark.
+            // A map has a hidden table for its delivery watermarks and the times of its expired events. A map
+            // without rolling features gets that table only with its first record.
             None if map == map.marks() && self.has(map.owner()) => {
                 self.create(&[map], false);
                 &self.tables[&map]
             }
             None => return,
         };
+
         let before = table.bytes();
         change(table);
         self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);
     }
 
-    /// Creates maps with an index on their affinity. The maps that are there already stay as they are.
+    /// Creates maps with an index on the affinity of their keys. Maps that exist already stay as they are.
     pub fn create_indexed(&mut self, maps: &[MapId]) {
         self.create(maps, true);
     }
@@ -266,15 +298,22 @@ impl Writer {
         }
     }
 
-    /// Creates maps, and drops others with their rows. The maps that are there already stay as they are.
+    /// Creates maps, and drops others with their rows. Maps in `created` that exist already stay as they are.
     pub fn change_maps(&mut self, created: &[MapId], dropped: &[MapId]) {
         self.create(created, false);
+
         let mut shared = self.shared.tables.write();
-        dropped.iter().for_each(|map| drop(shared.remove(map)));
-        // The rows are freed when readers can go on.
+        for map in dropped {
+            shared.remove(map);
+        }
         drop(shared);
-        for table in dropped.iter().filter_map(|map| self.tables.remove(map)) {
-            self.bytes -= table.bytes();
+
+        // The writer's own references have kept the tables alive. So their rows are freed only now, when
+        // readers no longer wait for the lock.
+        for map in dropped {
+            if let Some(table) = self.tables.remove(map) {
+                self.bytes -= table.bytes();
+            }
         }
     }
 }

@@ -1,10 +1,17 @@
-//! The deadlines of a worker's units, in a tournament tree: a binary heap whose leaves are the units.
+//! The timers of a worker: one deadline for each of its *units*, which are its partitions.
+//!
+//! The worker needs the earliest deadline after every tick, and a tick changes only a few. So they are kept
+//! in a tournament tree, in which an update takes logarithmic time, and the minimum is at the root.
 
-/// Each inner node has the earlier deadline of its two children. The root is at index 1.
+/// A tournament tree of deadlines in microseconds, laid out like a binary heap.
+///
+/// The root is at index 1, and the children of node `i` are at `2 * i` and `2 * i + 1`. The second half of
+/// the vector holds the leaves, one for each unit. Each inner node has the earlier deadline of its two
+/// children.
 pub(super) struct Deadlines(Vec<u64>);
 
 impl Deadlines {
-    /// No unit has a deadline, which is written as `u64::MAX`.
+    /// Creates a tree in which no unit has a deadline. That is represented by `u64::MAX`.
     pub(super) fn new(units: usize) -> Self {
         Deadlines(vec![u64::MAX; 2 * units.max(1)])
     }
@@ -19,6 +26,7 @@ impl Deadlines {
 
     #[inline]
     pub(super) fn set(&mut self, unit: usize, mut due_us: u64) {
+        // Walk up from the leaf until a node keeps its value. `node ^ 1` is the sibling.
         let mut node = self.0.len() / 2 + unit;
         while node > 0 && self.0[node] != due_us {
             self.0[node] = due_us;

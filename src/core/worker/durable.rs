@@ -1,12 +1,19 @@
-//! A worker on a node that keeps rows on disk: writes out, receipts in, and the copies that outlive their
-//! replicas.
+//! The part of a worker that applies on a node which keeps rows on disk.
+//!
+//! The worker does no I/O. It hands out the disk writes of its replicas, and takes back a *receipt* for those
+//! that are done. Reads of older log entries work alike.
+//!
+//! It also keeps *dormant* copies: the rows of a partition of which the node holds no replica, read from disk
+//! at the start or left by a removed replica. While the catalog lists the node as a *former holder* of the
+//! partition, such a copy may save a full transfer when the node returns, or be the newest one that is left
+//! (protocol rules 40 and 41). Afterwards it is discarded.
 
 use std::sync::Arc;
 
 use embergrid_catalog::{Configuration, Divergence, Offer};
-use embergrid_types::{CatalogVersion, JoinId, NodeId, Now, PartitionId, Position};
+use embergrid_types::{CatalogVersion, JoinId, NodeId, Now, PartitionId};
 
-use super::{Effect, Proposed, Setup, Worker};
+use super::{Effect, Proposed, Setup, Worker, feeds::FeedInput};
 use crate::{
     feed, partition,
     partition::{
@@ -18,25 +25,29 @@ use crate::{
 /// A read of older entries from disk.
 #[derive(Clone, Copy, Debug)]
 pub struct LogRead {
-    /// The partition.
+    /// The partition whose log is read.
     pub partition: PartitionId,
-    /// The entries.
+    /// The entries to read.
     pub range: LogRange,
     pub(super) reader: LogReader,
 }
 
+/// The recipient of the entries that a [`LogRead`] finds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LogReader {
+    /// The primary, which sends them to this learner: a replica that is being filled.
     Learner(JoinId),
+    /// The partition's feed, for subscribers that are behind.
     Feed,
 }
 
 impl Worker {
-    /// A worker whose replicas log their entries. `found` are its partitions on disk, each with its state if
-    /// that can be read.
+    /// A worker whose replicas log their entries. `found` lists the partitions on disk, each with its state
+    /// if that can be read.
     pub fn durable(setup: Setup, found: impl IntoIterator<Item = (PartitionId, Option<Dormant>)>) -> Self {
         let mut worker = Worker::new(setup);
         worker.is_durable = true;
+
         for (partition, dormant) in found {
             if let Some(unit) = worker.unit(partition) {
                 worker.units[unit].dormant = dormant.map(Box::new);
@@ -71,12 +82,16 @@ impl Worker {
         })
     }
 
-    /// A snapshot of whatever this worker has of a partition.
+    /// A snapshot of the replica or the dormant copy that this worker has of a partition. A replica that is
+    /// still being filled has none.
     pub fn snapshot(&self, partition: PartitionId) -> Option<Snapshot> {
-        let core = self.core(partition).filter(|core| !core.is_filling());
-        core.map(Core::snapshot).or_else(|| self.dormant(partition).map(Dormant::snapshot))
+        match self.core(partition) {
+            Some(core) if !core.is_filling() => Some(core.snapshot()),
+            _ => self.dormant(partition).map(Dormant::snapshot),
+        }
     }
 
+    /// Takes the receipt of a disk write. The replica that has asked for it may be a dormant copy by now.
     pub(super) fn confirm(
         &mut self,
         now: Now,
@@ -87,10 +102,11 @@ impl Worker {
         let Some(unit) = self.unit(partition) else { return };
         match &mut self.units[unit].dormant {
             Some(dormant) => dormant.confirm(receipt),
-            None => self.feed_core(now, unit, partition::Input::Written(receipt), effects),
+            None => self.drive_core(now, unit, partition::Input::Written(receipt), effects),
         }
     }
 
+    /// Passes the result of a read from disk to its recipient.
     pub(super) fn take_read(
         &mut self,
         now: Now,
@@ -105,12 +121,13 @@ impl Worker {
             }
             LogReader::Feed => {
                 let input = feed::Input::LogRead { after, entries };
-                self.take_feed_input(now, super::feeds::FeedInput::Feed(partition, input), effects)
+                self.take_feed_input(now, FeedInput::Feed(partition, input), effects)
             }
         }
     }
 
-    /// A core that begins with the unit's dormant copy, if that is of any use to it.
+    /// Creates the core of a new replica. It begins with the unit's dormant copy if that is usable, and
+    /// otherwise empty.
     pub(super) fn durable_core(
         &mut self,
         now: Now,
@@ -118,76 +135,105 @@ impl Worker {
         setup: partition::Setup,
         effects: &mut Vec<Effect>,
     ) -> Core {
-        let held = &setup.configuration;
-        let inherited = held.start.inherited.filter(|_| RoleKind::of(held, setup.me) != RoleKind::Learner);
-        let is_of_use = |end: Position| {
-            end.generation == inherited.unwrap_or_default().generation || end.generation == held.generation
-        };
+        // A copy is usable if it is of the current generation. After a recovery, the new generation inherits
+        // the rows of an earlier one, and any replica but a learner may begin with those too.
+        let configuration = &setup.configuration;
+        let is_learner = RoleKind::of(configuration, setup.me) == RoleKind::Learner;
+        let inherited = if is_learner { None } else { configuration.start.inherited };
+        let usable_generations = [inherited.unwrap_or_default().generation, configuration.generation];
+
         let unit = &mut self.units[unit];
-        let kept = unit.dormant.take_if(|dormant| is_of_use(dormant.end()));
-        effects.extend(unit.dormant.take().map(Effect::Free));
+        let kept = unit.dormant.take_if(|dormant| usable_generations.contains(&dormant.end().generation));
+        if let Some(unusable) = unit.dormant.take() {
+            effects.push(Effect::Free(unusable));
+        }
         unit.is_on_disk = true;
+
+        // Before the node has restarted, the copy may have granted a lease to another node. The new replica
+        // must not serve until that has expired.
         let may_have_granted = kept.is_some() && self.placement.members().len() > 1;
         let granted_until_us = if may_have_granted { now.mono_us + setup.timing.grant_us() } else { 0 };
         Core::durable(setup, kept.map(|kept| *kept), granted_until_us)
     }
 
-    /// Keeps what a removed replica leaves, until it is known whether the partition wants it.
-    pub(super) fn retain(&mut self, unit: usize, mut left: Box<Dormant>, effects: &mut Vec<Effect>) {
+    /// Keeps the state of a removed replica as a dormant copy, until it is known whether the partition wants
+    /// it. A state that is unfinished, or not on disk, is freed.
+    pub(super) fn retain(&mut self, unit: usize, mut copy: Box<Dormant>, effects: &mut Vec<Effect>) {
         let unit = &mut self.units[unit];
-        left.take_writes(|write| self.writes.push((unit.partition, write)));
-        match left.is_consistent() {
-            true => unit.dormant = Some(left),
-            false => effects.push(Effect::Free(left)),
+        copy.take_writes(|write| self.writes.push((unit.partition, write)));
+
+        if copy.is_consistent() {
+            unit.dormant = Some(copy);
+        } else {
+            effects.push(Effect::Free(copy));
         }
     }
 
-    /// For a unit without a replica: discards its copy unless this node is a former holder, and reports the
-    /// copy if the partition waits for that.
+    /// Looks after a unit without a replica. It reports the dormant copy if the partition waits for that, and
+    /// discards the copy unless this node is a former holder.
     pub(super) fn tend_dormant(
         &mut self,
         now: Now,
-        at: usize,
-        held: &Configuration,
+        index: usize,
+        configuration: &Configuration,
         effects: &mut Vec<Effect>,
     ) {
-        let unit = &mut self.units[at];
+        let unit = &mut self.units[index];
         let node = self.setup.me;
         let partition = unit.partition;
-        self.deadlines.set(at, u64::MAX);
-        if let Some(change) = report(held, node, unit.dormant.as_deref()) {
-            let Configuration { generation, epoch, .. } = *held;
+        self.deadlines.set(index, u64::MAX);
+
+        // A proposal may be lost, so it is repeated until the configuration no longer awaits it.
+        if let Some(change) = awaited_report(configuration, node, unit.dormant.as_deref()) {
+            let Configuration { generation, epoch, .. } = *configuration;
             effects.push(Effect::Propose(Proposed { partition, generation, epoch, change }));
-            self.deadlines.set(at, now.mono_us + self.setup.timing.proposal_us);
-        } else if held.former_holder(node).is_none() && std::mem::take(&mut unit.is_on_disk) {
-            effects.extend(unit.dormant.take().map(Effect::Free));
+            self.deadlines.set(index, now.mono_us + self.setup.timing.proposal_us);
+            return;
+        }
+
+        if configuration.former_holder(node).is_none() && unit.is_on_disk {
+            unit.is_on_disk = false;
+            if let Some(copy) = unit.dormant.take() {
+                effects.push(Effect::Free(copy));
+            }
             self.writes.push((partition, DiskWrite::Discard));
         }
     }
 
-    /// Answers an unverified primary for the copy that this node keeps as a former holder (rule 46).
+    /// Answers a survey on behalf of this node's dormant copy (rule 46). A primary that has started from disk
+    /// sends one to find out whether another copy has more entries than its own.
     pub(super) fn answer_survey(&mut self, frame: &Frame) {
         let Frame { partition, generation, epoch, from, body: Body::Survey { end }, .. } = *frame else {
             return;
         };
-        let held = self
-            .placement
-            .configuration(partition)
-            .filter(|held| (held.generation, held.epoch) == (generation, epoch));
-        let Some(primary) = held.and_then(Configuration::primary_node) else { return };
-        let standing = self.dormant(partition).map_or(Standing::NotAhead, |copy| copy.standing(end));
-        let committed = self.dormant(partition).map(Dormant::committed);
+
+        // Like any frame, a survey counts only in the current epoch.
+        let Some(configuration) = self.placement.configuration(partition) else { return };
+        if (configuration.generation, configuration.epoch) != (generation, epoch) {
+            return;
+        }
+        let Some(primary) = configuration.primary_node() else { return };
+
+        let copy = self.dormant(partition);
+        let standing = copy.map_or(Standing::NotAhead, |copy| copy.standing(end));
+        let committed = copy.map(Dormant::committed);
         let body = Body::Surveyed { node: self.setup.me, committed, standing };
-        self.frames
-            .push(primary, Frame { partition, generation, epoch, from: JoinId::NOBODY, to: from, body });
+        let answer = Frame { partition, generation, epoch, from: JoinId::NOBODY, to: from, body };
+        self.frames.push(primary, answer);
     }
 }
 
-/// The report that a partition awaits from a former holder.
-fn report(held: &Configuration, node: NodeId, copy: Option<&Dormant>) -> Option<Proposal> {
-    if let Some(Divergence::Possible(_)) = held.former_holder(node)?.divergence {
-        return Some(Proposal::Compare { node, committed: copy.map(Dormant::committed).unwrap_or_default() });
+/// The report that a partition awaits from a former holder, if it awaits one.
+fn awaited_report(configuration: &Configuration, node: NodeId, copy: Option<&Dormant>) -> Option<Proposal> {
+    // A restarted primary has gone on without hearing from this node. The commit point of the copy tells
+    // whether it has entries that the partition lacks (rule 46).
+    let former_holder = configuration.former_holder(node)?;
+    if let Some(Divergence::Possible(_)) = former_holder.divergence {
+        let committed = copy.map(Dormant::committed).unwrap_or_default();
+        return Some(Proposal::Compare { node, committed });
     }
+
+    // A partition without a complete replica continues from the newest copy that is offered (rule 41).
     let offer = copy.map_or(Offer::Nothing, |copy| Offer::UpTo(copy.end()));
-    held.awaits_offer(node).then_some(Proposal::Offer { node, offer })
+    configuration.awaits_offer(node).then_some(Proposal::Offer { node, offer })
 }

@@ -1,4 +1,5 @@
-//! Effects: the output of a worker.
+//! The output of a worker. A worker does no I/O and runs no model: it returns [`Effect`]s, which the node's
+//! runtime or the simulator carries out. Some have a result, which comes back as an [`Input`](super::Input).
 
 use std::sync::Arc;
 
@@ -28,30 +29,32 @@ pub enum Effect {
     },
     /// Answer the batch of a source or a job.
     WorkReply(Origin, Result<WorkReply, Error>),
-    /// Compute reasons and hand them back as [`Input::Explained`](super::Input::Explained), without fail.
+    /// Compute the reasons for a score. The result must come back as
+    /// [`Input::Explained`](super::Input::Explained), even if it is an error.
     Explain(PartitionId, ReasonsTask),
-    /// Compute scores and hand them back as [`Input::Scored`](super::Input::Scored), without fail while the
-    /// replica [wants](crate::partition::Core::wants) them.
+    /// Compute scores. The result must come back as [`Input::Scored`](super::Input::Scored), as long as the
+    /// replica [wants](crate::partition::Core::wants) it.
     Score(PartitionId, ScoreTask),
-    /// Run a processor and hand its output back as [`Input::Invoked`](super::Input::Invoked), without fail.
+    /// Run an entry processor. Its output or its error must come back as
+    /// [`Input::Invoked`](super::Input::Invoked).
     Invoke(PartitionId, Box<ProcessorTask>),
     /// Send a request to the partition's new primary.
     Forward(Forward),
     /// Propose a configuration change.
     Propose(Proposed),
-    /// Read the partition through this reader from now on; none: this node is not its primary.
+    /// Read the partition through this reader from now on. `None` says that this node is not its primary.
     Read(PartitionId, Option<Reader>),
     /// Pass a delivery to a subscriber.
     Feed(feed::SubscriberId, feed::Delivery),
     /// An entry is committed and applied here, whatever the replica's role. See
     /// [`Setup::reports_commits`](super::Setup::reports_commits).
     Committed(PartitionId, Arc<Entry>),
-    /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at
-    /// once: done in the worker's turn, it would delay heartbeats until the node is taken for dead.
+    /// Drop a replica that this node no longer holds. Freeing its rows takes milliseconds, and many may go at
+    /// once. Within the worker's tick, that would delay heartbeats until the node is taken for dead.
     Free(Box<Dormant>),
     /// Read entries from disk, and hand them back as [`Input::LogRead`](super::Input::LogRead).
     ReadLog(LogRead),
-    /// Tell the operator: replicas hold different rows, and nobody can say which are right.
+    /// Alert the operator: replicas hold different rows, and it is unknown which are right.
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
@@ -63,22 +66,22 @@ pub enum Effect {
     Labelled(NewLabel),
     /// Compare the revisions of a binding on this row, if there is time.
     Served(Served),
-    /// Count a fill of a replica on this node that begins.
+    /// Count the start of a fill, which copies a partition to a replica on this node.
     Fill(FillKind),
-    /// Count a stream that was given up because its other end was silent.
+    /// Count a stream of a link between workers that was given up because its other end was silent.
     LinkTimeout,
 }
 
-/// A request that waited while its primary handed over its role (protocol rule 18). It is not resolved yet,
-/// and it keeps its id: a caller that cannot send it may refuse it as one for another primary.
+/// A request that waited while its primary handed over its role (protocol rule 18). It has had no effect yet,
+/// and it keeps its id. A caller that cannot send it may refuse it with `not_primary`.
 #[derive(Clone, Debug)]
 pub struct Forward {
     /// The node of the new primary.
     pub to: NodeId,
     /// The partition.
     pub partition: PartitionId,
-    /// The placement that makes it the primary: the receiver may have yet to hear of it.
+    /// The version of the placement that makes that node the primary. The node may not know it yet.
     pub placement: PlacementVersion,
-    /// The request as it came. Its answer goes to its origin.
+    /// The request, unchanged. Its answer goes to its reply address.
     pub request: Box<Request>,
 }

@@ -1,9 +1,13 @@
-//! Routes the messages between the primaries of different partitions (protocol rules 59 to 65).
+//! Routes *exchanges*, the messages between the primaries of different partitions (protocol rules 59 to 65).
+//! A write uses them to read context from other partitions, and to deliver its events to them.
 //!
-//! Messages for the worker's own partitions are handled within the tick. The others go into the message of a
-//! link to their node, or by themselves on the connection of the links. That may stall for longer than a read
-//! can wait, so after a repeat both nodes use the connection of frames for a while. So does a node whose link
-//! has timed out.
+//! Exchanges between the worker's own partitions are handled within the tick. Those for another node travel
+//! as [`Traffic::Writes`], on the connection of the *links*, the streams of entries between workers. If a
+//! link sends a message to that node in this tick, they ride along with it.
+//!
+//! That connection may stall for longer than a read can wait: TCP can need 200 ms to repair one lost packet.
+//! So once an exchange has had to be repeated, both nodes take a *detour*, and use the separate connection of
+//! [`Traffic::Replication`] for a while. So does a node whose link to the other has timed out.
 
 use std::mem;
 
@@ -16,7 +20,7 @@ use crate::{
     store::PREFETCH_BATCH,
 };
 
-/// The time for which a repeat keeps the messages for a node off [`Traffic::Writes`], in microseconds.
+/// The length of a detour, which keeps the messages for a node off [`Traffic::Writes`], in microseconds.
 const DETOUR_US: u64 = 1_000_000;
 
 /// A message for the primary of a partition, whichever replica that is.
@@ -32,10 +36,11 @@ pub struct Envelope {
     pub message: Exchange,
 }
 
-/// The messages of a tick.
+/// The exchanges that a worker's primaries have sent in the current tick, by destination.
 #[derive(Default)]
 pub(super) struct Router {
     pub(super) primaries: Primaries,
+    /// The messages for this worker's own partitions.
     own: Vec<Envelope>,
     /// The buffer that `own` is swapped with; empty between calls.
     spare: Vec<Envelope>,
@@ -43,14 +48,16 @@ pub(super) struct Router {
     routes: Vec<Route>,
 }
 
+/// The queued messages for one node.
 struct Route {
     node: NodeId,
     envelopes: Vec<Envelope>,
+    /// The end of the current detour, if there is one.
     detour_until_us: Option<u64>,
 }
 
 impl Router {
-    /// Queues a message. A read of a lost partition fails at once, and a delivery waits for its reset.
+    /// Queues a message for the primary of its target partition.
     #[inline]
     pub(super) fn push(&mut self, envelope: Envelope, setup: &Setup) {
         let Envelope { from, to, .. } = envelope;
@@ -59,20 +66,28 @@ impl Router {
                 self.own.push(envelope)
             }
             (Some(node), _) => self.route(node).envelopes.push(envelope),
+            // The target partition is lost. A read fails at once, so that its write need not wait for a
+            // deadline.
             (None, Exchange::Read(read)) => {
                 let message = Exchange::Values { id: read.id, row: None };
                 self.own.push(Envelope { from: to, to: from, is_repeat: false, message });
             }
+            // Anything else is dropped. The sender of a delivery repeats it until the partition has been
+            // reset.
             (None, _) => {}
         }
     }
 
+    /// The route to a node, which is created on first use.
     fn route(&mut self, node: NodeId) -> &mut Route {
-        let at = self.routes.iter().position(|route| route.node == node).unwrap_or_else(|| {
-            self.routes.push(Route { node, envelopes: Vec::new(), detour_until_us: None });
-            self.routes.len() - 1
-        });
-        &mut self.routes[at]
+        let index = match self.routes.iter().position(|route| route.node == node) {
+            Some(index) => index,
+            None => {
+                self.routes.push(Route { node, envelopes: Vec::new(), detour_until_us: None });
+                self.routes.len() - 1
+            }
+        };
+        &mut self.routes[index]
     }
 
     /// Keeps the messages for a node off [`Traffic::Writes`] from now until [`DETOUR_US`] after `from_us`.
@@ -80,31 +95,33 @@ impl Router {
         self.route(node).detour(from_us);
     }
 
-    /// Begins and ends detours. The worker's own messages that are left go through its mailbox.
+    /// Prepares the remaining messages for sending, and begins and ends detours.
     pub(super) fn end_tick(&mut self, now_us: u64, me: NodeId) {
+        // Messages for this worker that the tick has not handled are sent to its own node, and come back as
+        // an input.
         if !self.own.is_empty() {
             let mut own = mem::take(&mut self.own);
             self.route(me).envelopes.append(&mut own);
             self.own = own;
         }
+
         for route in &mut self.routes {
-            route.detour_until_us.take_if(|until_us| *until_us <= now_us);
+            if route.detour_until_us.is_some_and(|until_us| until_us <= now_us) {
+                route.detour_until_us = None;
+            }
             if has_repeat(&route.envelopes) {
                 route.detour(now_us);
             }
         }
     }
 
-    /// Takes the envelopes that can go into a message for a node.
+    /// Takes the envelopes that can ride along with another message to a node, on this kind of traffic.
     pub(super) fn take_for(&mut self, node: NodeId, traffic: Traffic) -> Vec<Envelope> {
-        self.routes
-            .iter_mut()
-            .find(|route| route.node == node && route.traffic() == traffic)
-            .map(Route::take)
-            .unwrap_or_default()
+        let route = self.routes.iter_mut().find(|route| route.node == node && route.traffic() == traffic);
+        route.map(Route::take).unwrap_or_default()
     }
 
-    /// Hands out the remaining envelopes.
+    /// Hands out the remaining envelopes, in messages of their own.
     pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
         for route in &mut self.routes {
             while !route.envelopes.is_empty() {
@@ -125,8 +142,8 @@ impl Route {
 
     /// Takes the first envelopes, as many as fit into a message.
     fn take(&mut self) -> Vec<Envelope> {
-        let count =
-            fitting(self.envelopes.iter().map(|envelope| size_of::<Envelope>() + envelope.message.payload()));
+        let sizes = self.envelopes.iter().map(|envelope| size_of::<Envelope>() + envelope.message.payload());
+        let count = fitting(sizes);
         self.envelopes.drain(..count).collect()
     }
 }
@@ -140,12 +157,14 @@ impl Worker {
     /// does that too; a call before it lets the writes that get their context be scored in the same tick.
     pub fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while !self.router.own.is_empty() {
+            // Handling a message may queue its answer in `own`, so the two buffers are swapped.
             let mut envelopes = mem::replace(&mut self.router.own, mem::take(&mut self.router.spare));
             self.open_envelopes(now, &mut envelopes, effects);
             self.router.spare = envelopes;
         }
     }
 
+    /// Handles the exchanges that have arrived from a node.
     pub(super) fn receive_exchanges(
         &mut self,
         now: Now,
@@ -153,21 +172,24 @@ impl Worker {
         mut envelopes: Vec<Envelope>,
         effects: &mut Vec<Effect>,
     ) {
+        // The answers take the detour too.
         if has_repeat(&envelopes) {
             self.router.detour(node, now.mono_us);
         }
         self.open_envelopes(now, &mut envelopes, effects);
     }
 
+    /// Drains the envelopes into the cores of their target partitions.
     fn open_envelopes(&mut self, now: Now, envelopes: &mut Vec<Envelope>, effects: &mut Vec<Effect>) {
         let mut envelopes = envelopes.drain(..);
         while envelopes.len() > 0 {
-            let requests = envelopes
-                .as_slice()
-                .iter()
-                .take(PREFETCH_BATCH)
-                .filter(|next| matches!(next.message, Exchange::Read(_) | Exchange::Deliver(_)));
+            // The records that a group of requests will read are prefetched together, so that their cache
+            // misses overlap.
+            let group = envelopes.as_slice().iter().take(PREFETCH_BATCH);
+            let requests =
+                group.filter(|next| matches!(next.message, Exchange::Read(_) | Exchange::Deliver(_)));
             self.prefetch(requests.map(|next| (next.to, PrefetchStep::Exchange(&next.message))));
+
             for Envelope { from, to, message, .. } in envelopes.by_ref().take(PREFETCH_BATCH) {
                 self.tell(now, to, Input::Exchange(from, message), effects);
             }

@@ -1,9 +1,12 @@
 //! Serves the subscribers of a worker's partitions, without delaying its writes.
 //!
-//! The work of feeds runs on the thread that commits writes, so each tick has two step budgets for it: one
-//! for the inputs of subscribers, and one for the turns of feeds. Whatever exceeds them waits for the next
-//! tick, after the writes that have arrived meanwhile. After a failover, for example, thousands of
-//! subscribers reopen their partitions at the same time.
+//! Each replica has a *feed*, which turns its committed entries into events for its subscribers. This file
+//! schedules the feeds of one worker, and sends their heartbeats.
+//!
+//! Feeds run on the thread that commits writes, so their work is metered in *steps* of about a nanosecond.
+//! Each tick of the worker has two budgets: one for the inputs of subscribers, and one for sending events.
+//! Whatever exceeds them waits for the next tick, after the writes that have arrived meanwhile. After a
+//! failover, for example, thousands of subscribers reopen their partitions at the same time.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,14 +27,16 @@ use crate::{
     feed::{Delivery, Heartbeat, PartitionSet, SubscriberId},
 };
 
-/// The steps to open or to close a subscription in one partition.
+/// The cost in steps of opening or closing a subscription in one partition.
 const OPEN_STEPS: u64 = 500;
-/// The steps of any other input.
+/// The cost in steps of any other input.
 const INPUT_STEPS: u64 = 100;
 
 /// An input that concerns a worker's feeds.
 pub(super) enum FeedInput {
+    /// An input for the feed of one partition.
     Feed(PartitionId, feed::Input),
+    /// The end of a subscription in all partitions.
     Unsubscribe(SubscriberId),
 }
 
@@ -41,7 +46,7 @@ pub(super) struct Feeds {
     inputs: VecDeque<FeedInput>,
     /// The remaining budget for inputs in this tick.
     input_steps: StepBudget,
-    /// The units whose feeds have work, in the order of their turns.
+    /// The units whose feeds have work, in the order in which they will be served.
     pub(super) published: VecDeque<usize>,
     /// The partitions of each subscriber. They include those whose opening waits in `inputs`: if heartbeats
     /// left these out, the subscribers of a busy worker would open them again and again.
@@ -77,6 +82,7 @@ impl Worker {
         }
         self.feeds.input_steps = StepBudget::new(self.setup.feed_steps);
 
+        // A feed that still has work afterwards is queued again by `pass_events`, behind the others.
         let steps = StepBudget::new(self.setup.feed_steps);
         while !steps.is_exhausted()
             && let Some(unit) = self.feeds.published.pop_front()
@@ -88,14 +94,15 @@ impl Worker {
         }
     }
 
-    /// Whether the last tick was too short for the work of the feeds. The next one may come at once, after
-    /// others had their turn.
+    /// Whether the last tick was too short for the work of the feeds. The caller should then run another one
+    /// soon, but let other tasks of its thread run first.
     pub fn has_feeds_left(&self) -> bool {
         !self.feeds.inputs.is_empty() || !self.feeds.published.is_empty()
     }
 
     /// Handles an input now if the budget allows, and otherwise queues it.
     pub(super) fn take_feed_input(&mut self, now: Now, input: FeedInput, effects: &mut Vec<Effect>) {
+        // An input must not overtake those that are queued.
         if self.feeds.inputs.is_empty() && !self.feeds.input_steps.is_exhausted() {
             self.handle_feed_input(now, input, effects);
         } else {
@@ -106,10 +113,12 @@ impl Worker {
 
     fn handle_feed_input(&mut self, now: Now, input: FeedInput, effects: &mut Vec<Effect>) {
         self.feeds.note_opening(&input);
+
         match input {
             FeedInput::Feed(partition, input) => self.handle_feed(now, partition, input, effects),
             FeedInput::Unsubscribe(id) => {
-                for partition in self.feeds.partitions.remove(&id).unwrap_or_default().iter() {
+                let partitions = self.feeds.partitions.remove(&id).unwrap_or_default();
+                for partition in partitions.iter() {
                     self.feeds.input_steps.spend(OPEN_STEPS);
                     if let Some(unit) = self.unit(partition)
                         && let Some(replica) = &mut self.units[unit].replica
@@ -121,6 +130,8 @@ impl Worker {
         }
     }
 
+    /// Passes an input to the feed of a partition. Without a replica, a new subscriber is redirected to the
+    /// primary.
     fn handle_feed(
         &mut self,
         now: Now,
@@ -145,8 +156,11 @@ impl Worker {
         self.pass_events(unit, effects);
     }
 
-    /// Sends one heartbeat to each subscriber. The work does not depend on the number of partitions in which
-    /// a subscriber waits.
+    /// Sends one heartbeat to each subscriber. It names the partitions that serve the subscriber, and has a
+    /// *bookmark*, a new position, for those that have advanced.
+    ///
+    /// All subscribers share one list of bookmarks, so the work does not depend on the number of partitions
+    /// in which a subscriber waits for events.
     pub(super) fn send_heartbeats(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let mut leased = PartitionSet::default();
         let mut bookmarks = Vec::new();
@@ -154,15 +168,19 @@ impl Worker {
 
         for unit in 0..self.units.len() {
             let Unit { partition, replica, .. } = &mut self.units[unit];
+            let Some(replica) = replica else { continue };
+
             // A primary without a lease may have been replaced. Its silence makes the subscribers look for
             // its successor.
-            let Some(replica) = replica.as_mut().filter(|replica| replica.is_leased(now.mono_us)) else {
+            if !replica.is_leased(now.mono_us) {
                 continue;
-            };
+            }
             leased.insert(*partition);
 
             let progress = replica.feed.heartbeat(&mut self.events);
-            bookmarks.extend(progress.bookmark.map(|position| (*partition, position)));
+            if let Some(position) = progress.bookmark {
+                bookmarks.push((*partition, position));
+            }
             for id in progress.behind {
                 behind.entry(id).or_default().insert(*partition);
             }
@@ -180,7 +198,7 @@ impl Worker {
         }
     }
 
-    /// Ends the subscriptions to a partition that is led here no longer.
+    /// Ends the subscriptions to a partition whose primary is no longer here.
     pub(super) fn close_feed(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let elsewhere = self.elsewhere(self.units[unit].partition);
         if let Some(replica) = &mut self.units[unit].replica {
@@ -189,22 +207,23 @@ impl Worker {
         }
     }
 
-    /// Passes on the output of a unit's feed, and queues the feed for a turn if it has work.
+    /// Passes on the output of a unit's feed, and queues the feed if it has more work.
     fn pass_events(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
         let partition = *partition;
+
         for event in self.events.drain(..) {
-            effects.push(match event {
+            match event {
                 feed::Effect::Deliver { to, message } => {
-                    Effect::Feed(to, Delivery::Message(partition, message))
+                    effects.push(Effect::Feed(to, Delivery::Message(partition, message)));
                 }
                 feed::Effect::End { to, error } => {
                     if let Some(partitions) = self.feeds.partitions.get_mut(&to) {
                         partitions.remove(partition);
                     }
-                    Effect::Feed(to, Delivery::End(partition, error))
+                    effects.push(Effect::Feed(to, Delivery::End(partition, error)));
                 }
-            });
+            }
         }
 
         let Some(replica) = replica else { return };

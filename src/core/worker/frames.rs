@@ -1,5 +1,13 @@
-//! The messages between nodes. The frames of one tick for another node are sent in one message, where they
-//! fit.
+//! The messages between the workers of different nodes: their kinds, sending and receiving.
+//!
+//! A [`PeerMessage`] carries one of three things:
+//!
+//! - the stream of a *link*, by which two workers replicate all the partitions that they share;
+//! - *frames*, each a message between two replicas of one partition, outside of any link;
+//! - *exchanges*, each a message between the primaries of two different partitions.
+//!
+//! The frames of one tick for one node are sent in one message, as far as they fit. The receiving node splits
+//! it among its workers with [`PeerMessage::route`].
 
 use std::{mem, vec::Drain};
 
@@ -10,19 +18,19 @@ use smallvec::SmallVec;
 use super::{Effect, Envelope, LinkMessage, Worker, WorkerId};
 use crate::partition::{Body, Frame, Input};
 
-/// Bytes of frames after which a message is full, about.
+/// A message that has reached this many bytes takes no further frame or exchange.
 const MESSAGE_BYTES: usize = 4 << 20;
 
 /// A kind of traffic. Each has a connection of its own, so that a copy never delays a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// The steady flow of writes, which should take the cheapest way: the entries and acknowledgements of
-    /// links, and the messages between partitions.
+    /// The steady flow of writes, which should take the cheapest transport: the entries and acknowledgements
+    /// of links, and the messages between partitions.
     Writes,
     /// Frames, the heartbeats of idle links, and repeats between partitions. They must arrive even while
     /// [`Traffic::Writes`] stalls.
     Replication,
-    /// Parts of the copies that fill learners: large, and in no hurry.
+    /// Parts of the copies that fill new replicas: large, and not urgent.
     Fill,
 }
 
@@ -33,11 +41,11 @@ impl Traffic {
 /// A message from a worker to another node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PeerMessage {
-    /// Frames from this worker, each for the worker of its partition.
+    /// Frames from the named worker, each for the worker of its partition.
     Frames(WorkerId, Vec<Frame>),
-    /// For the one worker that it names.
+    /// A message of a link, for the one worker that it names.
     Link(Box<LinkMessage>),
-    /// Messages between partitions that no link has taken along, each for the worker of its receiver.
+    /// Exchanges that no link message has taken along, each for the worker of its target partition.
     Exchanges(Vec<Envelope>),
 }
 
@@ -45,6 +53,7 @@ impl PeerMessage {
     /// Splits a message among the `workers` of the receiving node. `deliver` gets the number of a worker, and
     /// its part.
     pub fn route(mut self, workers: usize, mut deliver: impl FnMut(usize, PeerMessage)) {
+        // The exchanges that ride along with a link message may be for any worker.
         if let PeerMessage::Link(link) = &mut self
             && !link.envelopes.is_empty()
         {
@@ -64,40 +73,54 @@ impl PeerMessage {
 
     fn split(self, workers: usize, deliver: &mut impl FnMut(usize, PeerMessage)) {
         match self {
+            // The sender may know an earlier start of this node, which had more workers.
             PeerMessage::Link(link) if usize::from(link.to) >= workers => {}
             PeerMessage::Link(ref link) => deliver(link.to.into(), self),
             _ if workers == 1 => deliver(0, self),
-            PeerMessage::Frames(from, frames) => by_worker(frames, workers, |frame| frame.partition)
-                .for_each(|(worker, frames)| deliver(worker, PeerMessage::Frames(from, frames))),
-            PeerMessage::Exchanges(envelopes) => by_worker(envelopes, workers, |envelope| envelope.to)
-                .for_each(|(worker, envelopes)| deliver(worker, PeerMessage::Exchanges(envelopes))),
+            PeerMessage::Frames(from, frames) => {
+                for (worker, frames) in by_worker(frames, workers, |frame| frame.partition) {
+                    deliver(worker, PeerMessage::Frames(from, frames));
+                }
+            }
+            PeerMessage::Exchanges(envelopes) => {
+                for (worker, envelopes) in by_worker(envelopes, workers, |envelope| envelope.to) {
+                    deliver(worker, PeerMessage::Exchanges(envelopes));
+                }
+            }
         }
     }
 }
 
-/// The items of each worker that has any.
+/// Groups items by the worker that owns their partition. Workers without items are left out.
 fn by_worker<T: Clone>(
     items: Vec<T>,
     workers: usize,
-    partition: fn(&T) -> PartitionId,
+    partition_of: fn(&T) -> PartitionId,
 ) -> impl Iterator<Item = (usize, Vec<T>)> {
     let mut parts = vec![Vec::new(); workers];
-    items.into_iter().for_each(|item| parts[usize::from(partition(&item).0) % workers].push(item));
+    for item in items {
+        let worker = usize::from(partition_of(&item).0) % workers;
+        parts[worker].push(item);
+    }
     parts.into_iter().enumerate().filter(|(_, part)| !part.is_empty())
 }
 
 impl Worker {
-    /// Hands out the messages of a tick. Those between partitions may be for this node. Keep those of one
-    /// kind of traffic in order. The caller may drop messages when its queues are full; the cores retransmit.
+    /// Hands out the messages of a tick. Exchanges may be addressed to this node itself.
+    ///
+    /// The caller must keep the messages of one kind of traffic in order. It may drop messages when its
+    /// queues are full, because the cores retransmit.
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
-        // Batches first: a frame that overtakes the entries of its partition has them sent again.
+        // Links come first: a frame that overtakes the entries of its partition causes them to be sent again.
         self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));
         self.router.send(&mut send);
+
         let from = self.id();
         self.frames
             .send(|to, traffic, frames| send(to, traffic, PeerMessage::Frames(from, frames.collect())));
     }
 
+    /// Handles this worker's part of a message from a node.
     pub(super) fn receive(
         &mut self,
         now: Now,
@@ -105,21 +128,29 @@ impl Worker {
         message: PeerMessage,
         effects: &mut Vec<Effect>,
     ) {
-        let (remote, frames) = match message {
-            PeerMessage::Link(message) => return self.handle_link(now, node, *message, effects),
-            PeerMessage::Frames(remote, frames) => (remote, frames),
-            PeerMessage::Exchanges(envelopes) => {
-                return self.receive_exchanges(now, node, envelopes, effects);
+        match message {
+            PeerMessage::Link(message) => self.handle_link(now, node, *message, effects),
+            PeerMessage::Exchanges(envelopes) => self.receive_exchanges(now, node, envelopes, effects),
+            PeerMessage::Frames(remote, frames) => {
+                // The answers of a backup reveal which worker holds it. Its primary needs a link to that
+                // worker.
+                let is_from_backup = frames
+                    .iter()
+                    .any(|frame| matches!(frame.body, Body::Prepared { .. } | Body::Lease { .. }));
+                if is_from_backup {
+                    self.open_link(node, remote);
+                }
+
+                for frame in frames {
+                    self.handle_frame(now, frame, effects);
+                }
             }
-        };
-        if frames.iter().any(|frame| matches!(frame.body, Body::Prepared { .. } | Body::Lease { .. })) {
-            self.open_link(node, remote);
         }
-        frames.into_iter().for_each(|frame| self.handle_frame(now, frame, effects));
     }
 
     pub(super) fn handle_frame(&mut self, now: Now, frame: Frame, effects: &mut Vec<Effect>) {
         match frame.to {
+            // A frame for no replica asks about the copy that this node keeps as a former holder.
             JoinId::NOBODY => self.answer_survey(&frame),
             _ => self.tell(now, frame.partition, Input::Frame(frame), effects),
         }
@@ -129,29 +160,34 @@ impl Worker {
 /// Frames on their way out, by destination. The buffers keep their capacity from tick to tick.
 #[derive(Default)]
 pub(super) struct Frames {
-    /// Few enough to be searched one by one.
+    /// The destinations; few enough for a linear search.
     nodes: SmallVec<[ToNode; 4]>,
 }
 
+/// The queued frames for one node.
 struct ToNode {
     node: NodeId,
     by_traffic: [Vec<Frame>; Traffic::ALL.len()],
 }
 
 impl Frames {
+    /// Queues a frame as [`Traffic::Replication`].
     pub(super) fn push(&mut self, node: NodeId, frame: Frame) {
         self.push_as(Traffic::Replication, node, frame);
     }
 
     pub(super) fn push_as(&mut self, traffic: Traffic, node: NodeId, frame: Frame) {
-        let at = self.nodes.iter().position(|to| to.node == node).unwrap_or_else(|| {
-            self.nodes.push(ToNode { node, by_traffic: Default::default() });
-            self.nodes.len() - 1
-        });
-        self.nodes[at].by_traffic[traffic as usize].push(frame);
+        let index = match self.nodes.iter().position(|to| to.node == node) {
+            Some(index) => index,
+            None => {
+                self.nodes.push(ToNode { node, by_traffic: Default::default() });
+                self.nodes.len() - 1
+            }
+        };
+        self.nodes[index].by_traffic[traffic as usize].push(frame);
     }
 
-    /// Hands out one message after the other.
+    /// Hands out all queued frames, calling `send` once for each message.
     pub(super) fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, Drain<'_, Frame>)) {
         for ToNode { node, by_traffic } in &mut self.nodes {
             for (traffic, frames) in Traffic::ALL.into_iter().zip(by_traffic) {
@@ -164,13 +200,17 @@ impl Frames {
     }
 }
 
-/// The number of leading items of these sizes that fit into one message: at least one.
+/// The number of leading items of these sizes that go into one message. The last of them may exceed
+/// [`MESSAGE_BYTES`], so even a huge item is sent.
 pub(super) fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut count = 0;
     let mut bytes = 0;
-    let fits = sizes.take_while(|size| {
-        let fits = bytes < MESSAGE_BYTES;
+    for size in sizes {
+        if bytes >= MESSAGE_BYTES {
+            break;
+        }
         bytes += size;
-        fits
-    });
-    fits.count()
+        count += 1;
+    }
+    count
 }

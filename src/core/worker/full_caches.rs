@@ -1,8 +1,10 @@
-//! Keeps each cache within its `max_memory` (protocol rule 109).
+//! Keeps each cache within its `max_memory` (protocol rule 109). A *cache* is a map that evicts rows when it
+//! is full, instead of refusing writes.
 //!
-//! A cache takes every write. At the end of the tick, the worker evicts what the node holds beyond its share.
-//! It begins with the partition that has most of the cache, because evicting from all partitions alike would
-//! empty the small ones if keys are skewed.
+//! Each node enforces the share of the limit that belongs to the partitions whose primaries it holds, in one
+//! [`MemoryPool`] for all its workers. A cache takes every write. At the end of the tick, the worker evicts
+//! what the node holds beyond its share. It begins with the partition that has most of the cache, because
+//! evicting from all partitions alike would empty the small ones if keys are skewed.
 
 use std::cmp::Reverse;
 
@@ -22,13 +24,14 @@ impl Worker {
 
         let view = self.view.clone();
         for (id, pool) in view.memory_pools.iter().filter(|(_, pool)| pool.excess() > 0) {
-            if view.maps.get(id).is_some_and(|map| map.map.when_full == WhenFull::Evict) {
+            let is_cache = view.maps.get(id).is_some_and(|map| map.map.when_full == WhenFull::Evict);
+            if is_cache {
                 self.shrink_cache(now, *id, pool, effects);
             }
         }
     }
 
-    /// Lets each primary evict once, until the excess is gone.
+    /// Lets each primary evict once, the largest first, until the excess is gone.
     fn shrink_cache(&mut self, now: Now, map: MapId, pool: &MemoryPool, effects: &mut Vec<Effect>) {
         let mut primaries = Vec::new();
         for (index, unit) in self.units.iter().enumerate() {
@@ -60,7 +63,8 @@ impl Worker {
             }
         }
 
-        // If this worker has nothing to evict, the excess is in the partitions of another one.
+        // Another tick right away helps only if this one has evicted or spared rows. Otherwise the excess is
+        // in the partitions of another worker.
         self.has_caches_to_shrink |= pool.excess() > 0 && (rows > 0 || has_spared_rows);
     }
 }

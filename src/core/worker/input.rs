@@ -1,4 +1,5 @@
-//! The inputs of a worker.
+//! The inputs of a worker: requests of clients, messages of other nodes, changes of the catalog, timers, and
+//! the results of its own [`Effect`](super::Effect)s.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,16 +39,16 @@ pub enum Input {
     Placement(Arc<Catalog>),
     /// The maps and bindings, compiled. A version that is not newer than the present one is ignored.
     View(Arc<View>),
-    /// The control leader's lease for the partitions that this node holds alone. Only after the placement by
-    /// which it was granted: see [`Supervision`](super::supervision::Supervision).
+    /// The control leader's lease for the partitions that this node holds without a backup. It must come
+    /// after the placement by which it was granted: see [`Supervision`](super::supervision::Supervision).
     Lease {
         /// Its end, on the clock of `mono_us`.
         until_us: u64,
     },
-    /// The nodes that have reached their memory limit, by their heartbeats. The entry for this node is
-    /// ignored: see [`Input::RowLimit`].
+    /// The nodes whose heartbeats say that they have reached their memory limit. Whether this node is listed
+    /// is ignored: see [`Input::RowLimit`].
     Full(Arc<BTreeSet<NodeId>>),
-    /// The disks of these nodes are full, by their heartbeats.
+    /// The nodes whose heartbeats say that their disks are full.
     FullDisks(Arc<BTreeSet<NodeId>>),
     /// A write to disk is done.
     Written(PartitionId, Receipt),
@@ -63,7 +64,7 @@ pub enum Input {
     Tick,
     /// It is time to send every subscriber a [`Heartbeat`](feed::Heartbeat).
     Heartbeat,
-    /// A subscription to one partition begins, or takes more events.
+    /// An input for the subscriptions of one partition, such as a new subscriber or more credits.
     Feed(PartitionId, feed::Input),
     /// A subscription ends in all partitions of the worker.
     Unsubscribe(feed::SubscriberId),

@@ -1,4 +1,13 @@
-//! The worker: messages in, effects out.
+//! The [`Worker`] state machine: it dispatches each input to the replica of its partition, and collects the
+//! effects.
+//!
+//! A worker has one [`Unit`] for each of its partitions, and refers to it by its index. A unit may hold a
+//! replica, whose state machine is a [`Core`].
+//!
+//! Work is batched by *tick*, the inputs that are handled together. [`Worker::handle`] passes an input to its
+//! core, and notes the unit as *touched*. At the end of the tick, [`Worker::flush`] visits each touched unit
+//! once, so the costs of sending entries and updating timers are shared by all its inputs. The other files of
+//! this module add the methods for their own subjects.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,9 +40,9 @@ use crate::{
 /// The parameters of a new worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// The node.
+    /// The node that the worker runs on.
     pub me: NodeId,
-    /// This start of it.
+    /// The current start of that node.
     pub incarnation: Incarnation,
     /// The worker's number on its node: it owns partition `number`, `number + workers`, and so on.
     pub number: usize,
@@ -48,7 +57,7 @@ pub struct Setup {
     /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later
     /// ticks.
     pub feed_steps: u64,
-    /// Whether every entry is reported as [`Effect::Committed`], for an oracle.
+    /// Whether every entry is reported as [`Effect::Committed`], so that a test can check it.
     pub reports_commits: bool,
     /// Determines the order of scans and nothing else.
     pub seed: u64,
@@ -57,9 +66,11 @@ pub struct Setup {
 /// The owner of a share of a node's partitions: see the [module](super).
 pub struct Worker {
     pub(super) setup: Setup,
+    /// One for each partition of this worker, in ascending order.
     pub(super) units: Vec<Unit>,
-    /// By unit: when its core has to be woken.
+    /// The time at which each unit has to be woken.
     pub(super) deadlines: Deadlines,
+    /// The latest maps and bindings, compiled.
     pub(super) view: Arc<View>,
     /// The latest placement that this worker has received.
     pub(super) placement: Arc<Catalog>,
@@ -69,24 +80,25 @@ pub struct Worker {
     pub(super) has_caches_to_shrink: bool,
     /// The bytes of rows, as of the last flush.
     pub(super) rows: BytesPerUnit,
-    /// The part of those that idempotency keys take.
+    /// The part of `rows` that idempotency keys take.
     pub(super) keys: BytesPerUnit,
-    /// The bytes of the answers that are kept for retries. A backup has as many as its primary, which has a
-    /// limit of its own: it counts as none.
+    /// The bytes of the answers that primaries keep for retries. A backup counts as 0: it keeps as many as
+    /// its primary, whose node enforces the limit.
     pub(super) answers: BytesPerUnit,
-    /// Its replicas log their entries.
+    /// Whether the replicas log their entries on disk.
     pub(super) is_durable: bool,
-    /// The writes of units that have lost their replica.
+    /// The disk writes of units that have lost their replica.
     pub(super) writes: Vec<(PartitionId, DiskWrite)>,
     pub(super) frames: Frames,
     pub(super) links: Links,
     pub(super) router: Router,
     pub(super) lookup_memory: Option<Arc<dyn partition::LookupMemory>>,
-    /// Units whose cores took an input in this tick.
+    /// The units that have to be flushed at the end of this tick.
     pub(super) touched: Vec<usize>,
     pub(super) feeds: Feeds,
-    /// Filled and emptied within a call; kept for their capacity.
+    /// A scratch buffer for the effects of a core. It is empty between calls, and kept for its capacity.
     pub(super) from_core: Vec<partition::Effect>,
+    /// The same for the effects of a feed.
     pub(super) events: Vec<feed::Effect>,
 }
 
@@ -96,6 +108,7 @@ impl Worker {
         let partitions = (0..setup.partitions).map(PartitionId);
         let units: Vec<Unit> =
             partitions.skip(setup.number).step_by(setup.workers).map(Unit::empty).collect();
+
         Worker {
             setup,
             deadlines: Deadlines::new(units.len()),
@@ -128,7 +141,7 @@ impl Worker {
         self
     }
 
-    /// Takes one input; appends what is to be done, in order.
+    /// Handles one input, and appends the resulting effects in order.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(partition, request) => {
@@ -191,24 +204,34 @@ impl Worker {
             self.evict_for_full_nodes(now, effects);
         }
         self.shrink_caches(now, effects);
-        let most = self.setup.limits.node_answer_bytes / self.setup.workers;
-        if self.answers.total() > most as u64
-            && let Some(unit) = self.answers.largest()
-        {
-            self.feed_core(now, unit, partition::Input::EvictAnswers, effects);
-        }
+        self.limit_answers(now, effects);
+
         self.exchange(now, effects);
         self.flush_links(now, effects);
         self.flush_units(now, effects);
-        // Deliveries that have committed in the flush are acknowledged. More rounds could drain a whole
-        // backlog in one tick.
+
+        // The flush may have committed events that another partition has delivered, so a second round passes
+        // on the acknowledgements. There is no third one, because more rounds could drain a whole backlog in
+        // one tick.
         self.exchange(now, effects);
         self.flush_units(now, effects);
+
         self.router.end_tick(now.mono_us, self.setup.me);
     }
 
+    /// Enforces this worker's share of the node's limit on answers that are kept for retries. Beyond it, the
+    /// primary that keeps the most evicts those of its idle sessions.
+    fn limit_answers(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let max_bytes = self.setup.limits.node_answer_bytes / self.setup.workers;
+        if self.answers.total() > max_bytes as u64
+            && let Some(unit) = self.answers.largest()
+        {
+            self.drive_core(now, unit, partition::Input::EvictAnswers, effects);
+        }
+    }
+
     fn flush_units(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        // A unit that is detached in its flush is touched again.
+        // The list may grow meanwhile: a unit that is detached from a link in its flush is touched again.
         let mut flushed = 0;
         while let Some(&unit) = self.touched.get(flushed) {
             self.flush_unit(now, unit, effects);
@@ -217,35 +240,40 @@ impl Worker {
         self.touched.clear();
     }
 
+    /// Sends a unit's new entries, and updates its deadline and its byte counts.
     fn flush_unit(&mut self, now: Now, unit: usize, effects: &mut Vec<Effect>) {
         self.units[unit].is_touched = false;
+
+        // Usually all backups are attached to links, so the core has nothing to send by itself.
         if self.units[unit].replica.as_ref().is_some_and(|replica| replica.core.is_to_flush()) {
             self.attach(now, unit);
-            self.units[unit]
-                .replica
-                .iter_mut()
-                .for_each(|replica| replica.core.flush(now, &mut self.from_core));
+            if let Some(replica) = &mut self.units[unit].replica {
+                replica.core.flush(now, &mut self.from_core);
+            }
             self.perform(unit, effects);
         }
         self.stream(now, unit);
+
         let Some(replica) = &mut self.units[unit].replica else { return };
         self.deadlines.set(unit, replica.core.next_deadline().unwrap_or(u64::MAX));
         replica.flushed = replica.core.end().seq;
-        self.rows.note(unit, replica.core.row_bytes());
-        self.keys.note(unit, replica.core.key_bytes());
         if replica.publish() {
             self.feeds.published.push_back(unit);
         }
-        let is_led = replica.core.is_serving();
-        self.answers.note(unit, if is_led { replica.core.answer_bytes() as u64 } else { 0 });
+
+        self.rows.note(unit, replica.core.row_bytes());
+        self.keys.note(unit, replica.core.key_bytes());
+        let answer_bytes = if replica.core.is_serving() { replica.core.answer_bytes() as u64 } else { 0 };
+        self.answers.note(unit, answer_bytes);
     }
 
-    /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is
-    /// due. Feeds that are left are another matter: see [`Worker::has_feeds_left`].
+    /// The time by which [`Input::Tick`] is due, on the clock of `mono_us`; `u64::MAX` if there is none. It
+    /// does not cover unfinished work of feeds: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
         if self.has_caches_to_shrink {
             return 0;
         }
+
         let eviction_us = self.balances.next_deadline().unwrap_or(u64::MAX);
         self.deadlines.earliest().min(self.links.next_deadline()).min(eviction_us)
     }
@@ -255,18 +283,19 @@ impl Worker {
         let steps =
             steps.take(PREFETCH_BATCH).filter_map(|(partition, step)| Some((self.core(partition)?, step)));
         let mut steps: SmallVec<[_; PREFETCH_BATCH]> = steps.collect();
+
         // A lone step has no other one whose misses it could overlap with.
         if steps.len() > 1 {
             Core::prefetch(&mut steps);
         }
     }
 
-    /// The bytes of all rows that this worker holds, with those of idempotency keys.
+    /// The bytes of all rows that this worker holds, including those of idempotency keys.
     pub fn row_bytes(&self) -> u64 {
         self.rows.total()
     }
 
-    /// The part of those that idempotency keys and their answers take.
+    /// The part of [`Worker::row_bytes`] that idempotency keys and their answers take.
     pub fn key_bytes(&self) -> u64 {
         self.keys.total()
     }
@@ -286,18 +315,18 @@ impl Worker {
         core_in(&self.units, self.setup.workers, partition)
     }
 
-    /// The catalog that the replicas go by.
+    /// The compiled maps and bindings that the replicas use.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// The status of the partitions that are led here.
+    /// The status of the partitions whose primaries this worker holds.
     pub fn accounts(&self) -> Vec<Account> {
         let replicas = self.units.iter().filter_map(|unit| unit.replica.as_ref());
         replicas.filter_map(|replica| replica.core.account()).collect()
     }
 
-    /// The unit of a partition; none for another worker's.
+    /// The index of a partition's unit; `None` if another worker owns the partition.
     pub(super) fn unit(&self, partition: PartitionId) -> Option<usize> {
         unit_in(&self.units, self.setup.workers, partition)
     }
@@ -311,16 +340,22 @@ impl Worker {
         input: partition::Input,
         effects: &mut Vec<Effect>,
     ) {
-        match self.unit(partition).filter(|unit| self.units[*unit].replica.is_some()) {
-            Some(unit) => self.feed_core(now, unit, input, effects),
-            None if matches!(input, partition::Input::Request(_)) => {
-                effects.push(Effect::Reply { origin, answer: Err(self.elsewhere(partition)) })
-            }
-            None => effects.push(Effect::WorkReply(origin, Err(self.elsewhere(partition)))),
+        if let Some(unit) = self.unit(partition)
+            && self.units[unit].replica.is_some()
+        {
+            self.drive_core(now, unit, input, effects);
+            return;
+        }
+
+        let error = self.elsewhere(partition);
+        if matches!(input, partition::Input::Request(_)) {
+            effects.push(Effect::Reply { origin, answer: Err(error) });
+        } else {
+            effects.push(Effect::WorkReply(origin, Err(error)));
         }
     }
 
-    /// Passes an input to a core, and drops it if there is none.
+    /// Passes an input to the core of a partition. Without a core, the input is dropped.
     pub(super) fn tell(
         &mut self,
         now: Now,
@@ -329,10 +364,11 @@ impl Worker {
         effects: &mut Vec<Effect>,
     ) {
         if let Some(unit) = self.unit(partition) {
-            self.feed_core(now, unit, input, effects);
+            self.drive_core(now, unit, input, effects);
         }
     }
 
+    /// Passes an input to every core. `input` makes one copy for each.
     pub(super) fn tell_all(
         &mut self,
         now: Now,
@@ -341,11 +377,12 @@ impl Worker {
     ) {
         for unit in 0..self.units.len() {
             if self.units[unit].replica.is_some() {
-                self.feed_core(now, unit, input(), effects);
+                self.drive_core(now, unit, input(), effects);
             }
         }
     }
 
+    /// Switches all cores to a newer version of the maps and bindings.
     fn cut_over(&mut self, now: Now, view: Arc<View>, effects: &mut Vec<Effect>) {
         if view.version > self.view.version {
             self.view = view.clone();
@@ -353,21 +390,28 @@ impl Worker {
         }
     }
 
-    /// Wakes the cores whose deadline has come.
+    /// Wakes the units whose deadline has come.
     fn wake(&mut self, now: Now, effects: &mut Vec<Effect>) {
         for unit in 0..self.units.len() {
             if self.deadlines.get(unit) > now.mono_us {
                 continue;
             }
+
             if self.units[unit].replica.is_some() {
-                self.feed_core(now, unit, partition::Input::Tick, effects);
-            } else if let Some(held) = self.placement.clone().configuration(self.units[unit].partition) {
-                self.tend_dormant(now, unit, held, effects);
+                self.drive_core(now, unit, partition::Input::Tick, effects);
+                continue;
+            }
+
+            // A unit without a replica has a deadline only to repeat its report of a dormant copy.
+            let placement = self.placement.clone();
+            if let Some(configuration) = placement.configuration(self.units[unit].partition) {
+                self.tend_dormant(now, unit, configuration, effects);
             }
         }
     }
 
-    pub(super) fn feed_core(
+    /// Lets the core of a unit handle an input, if there is a core, and performs its effects.
+    pub(super) fn drive_core(
         &mut self,
         now: Now,
         unit: usize,
@@ -377,18 +421,24 @@ impl Worker {
         let Some(replica) = &mut self.units[unit].replica else { return };
         let is_read = matches!(input, partition::Input::Exchange(_, Exchange::Read(_)));
         replica.core.handle(now, input, &mut self.from_core);
-        if !is_read
-            || replica.core.deadline_of_reads().is_some_and(|due_us| due_us < self.deadlines.get(unit))
-        {
+
+        // A read of context by another partition appends no entry, so it needs a flush only if it has started
+        // a timer that is earlier than the unit's deadline.
+        let needs_flush = !is_read
+            || replica.core.deadline_of_reads().is_some_and(|due_us| due_us < self.deadlines.get(unit));
+        if needs_flush {
             self.touch(unit);
         }
+
         if !self.from_core.is_empty() {
             self.perform(unit, effects);
         }
     }
 
-    /// Runs a step of a link on the core of a partition, if there is one. Its unit is flushed only after a
-    /// commit, or for a write to disk.
+    /// Runs `step` on the core of a partition, on behalf of a link. Returns `None` if there is no core.
+    ///
+    /// Unlike [`Worker::drive_core`], this has the unit flushed only if the step has committed an entry, or
+    /// there is something to write to disk.
     #[inline]
     pub(super) fn with_core<T>(
         &mut self,
@@ -398,9 +448,10 @@ impl Worker {
     ) -> Option<T> {
         let unit = self.unit(partition)?;
         let core = &mut self.units[unit].replica.as_mut()?.core;
-        let committed = core.position().seq;
+        let committed_before = core.position().seq;
         let result = step(core, &mut self.from_core);
-        if core.position().seq != committed || (self.is_durable && core.has_writes()) {
+
+        if core.position().seq != committed_before || (self.is_durable && core.has_writes()) {
             self.touch(unit);
         }
         if !self.from_core.is_empty() {
@@ -409,19 +460,22 @@ impl Worker {
         Some(result)
     }
 
-    /// Has a unit flushed at the end of the tick.
+    /// Queues a unit for the flush at the end of the tick, unless it is queued already.
     pub(super) fn touch(&mut self, unit: usize) {
-        if !std::mem::replace(&mut self.units[unit].is_touched, true) {
+        let was_touched = std::mem::replace(&mut self.units[unit].is_touched, true);
+        if !was_touched {
             self.touched.push(unit);
         }
     }
 
-    /// Carries out the effects of a core that the worker can handle itself, and passes on the others.
+    /// Takes the effects that a unit's core has left in `from_core`. It carries out those that the worker can
+    /// handle itself, and passes on the others.
     pub(super) fn perform(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
         let partition = *partition;
+
         for effect in self.from_core.drain(..) {
-            effects.push(match effect {
+            let passed_on = match effect {
                 partition::Effect::Reply { origin, answer } => Effect::Reply { origin, answer },
                 partition::Effect::WorkReply(origin, reply) => Effect::WorkReply(origin, reply),
                 partition::Effect::Score(task) => Effect::Score(partition, task),
@@ -434,7 +488,7 @@ impl Worker {
                 partition::Effect::Grown { seq, added, trimmed } => {
                     if let Some(replica) = replica {
                         self.balances.debit(unit, &replica.core, seq, added);
-                        // Without caches no balance may turn positive: a full node refuses writes.
+                        // Without caches, no balance may become positive: a full node has to refuse writes.
                         if !self.view.caches.is_empty() {
                             self.balances.credit_trim(&replica.core, trimmed);
                         }
@@ -442,7 +496,8 @@ impl Worker {
                     continue;
                 }
                 partition::Effect::Send { to, frame } => {
-                    self.frames.push_as(self.links.traffic_of(to.node, &frame), to.node, frame);
+                    let traffic = self.links.traffic_of(to.node, &frame);
+                    self.frames.push_as(traffic, to.node, frame);
                     continue;
                 }
                 partition::Effect::Exchange { to, message, is_repeat } => {
@@ -462,15 +517,18 @@ impl Worker {
                 partition::Effect::Fill(kind) => Effect::Fill(kind),
                 partition::Effect::Incident(map, incident) => Effect::Incident(map, incident),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
-            });
+            };
+            effects.push(passed_on);
         }
     }
 
+    /// The error for a request to a partition whose primary is not on this node.
     pub(super) fn elsewhere(&self, partition: PartitionId) -> Error {
         Primaries::elsewhere(partition, primary_of(&self.placement, partition))
     }
 }
 
+/// The node of a partition's primary; `None` if the partition has none.
 pub(super) fn primary_of(placement: &Catalog, partition: PartitionId) -> Option<NodeId> {
     placement.configuration(partition).and_then(Configuration::primary_node)
 }

@@ -1,4 +1,5 @@
-//! Derives a node's headroom for rows and replicas from samples of its memory.
+//! Derives a node's [`Headroom`] from samples of its memory: whether it can take more replicas, only more
+//! rows, or neither.
 //!
 //! The resident set size alone would keep a node full forever: the allocator reuses the memory of removed
 //! rows, but returns only pages that are entirely free. So removed rows count as free memory until the
@@ -6,17 +7,17 @@
 
 use embergrid_catalog::supervisor::{Headroom, MemoryUse};
 
-/// Thresholds are counted in parts of the limit.
+/// The thresholds below are fractions of the memory limit, with this denominator.
 const PARTS: u64 = 32;
-/// A full node accepts rows again below this part. The hysteresis keeps it from flapping with every row.
+/// A full node accepts rows again below this threshold. The hysteresis keeps it from flapping with every row.
 const ROWS_AGAIN: u64 = 31;
-/// No more replicas are placed from this part on: the copies under way, and the rows written meanwhile, need
-/// the rest.
+/// No more replicas are placed on the node from this threshold on. The copies in flight, and the rows that
+/// are written meanwhile, need the rest.
 const NO_REPLICAS: u64 = 30;
-/// And again below this part.
+/// Replicas are placed on it again below this threshold.
 const REPLICAS_AGAIN: u64 = 28;
-/// Above this part the memory of removed rows does not count as free: it lies between others, where new rows
-/// do not fit.
+/// From this resident size on, which is beyond the limit, the memory of removed rows does not count as free.
+/// It evidently lies in gaps that new rows do not fit into.
 const FRAGMENTED: u64 = 34;
 
 /// The memory of a process at one moment, in bytes.
@@ -32,18 +33,18 @@ pub struct Sample {
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryGauge {
     limit: Option<u64>,
-    /// The last sample of which all resident memory was in use.
+    /// The last sample in which all resident memory was in use. Removed rows are counted from there.
     mark: Sample,
     headroom: Headroom,
 }
 
 impl MemoryGauge {
-    /// For a node that may use so many bytes, or as many as there are.
+    /// A gauge for a node that may use `limit` bytes. Without a limit, the node is never full.
     pub fn new(limit: Option<u64>) -> Self {
         MemoryGauge { limit, mark: Sample::default(), headroom: Headroom::Replicas }
     }
 
-    /// Takes the next sample.
+    /// Takes the next sample, and returns the node's memory use.
     pub fn update(&mut self, sample: Sample) -> MemoryUse {
         let used = self.used(sample);
         if let Some(limit) = self.limit {
@@ -52,29 +53,35 @@ impl MemoryGauge {
         MemoryUse { used, limit: self.limit, headroom: self.headroom, ..MemoryUse::default() }
     }
 
+    /// Estimates the bytes that are in use, which may be fewer than are resident.
     fn used(&mut self, sample: Sample) -> u64 {
+        // With 322 MiB resident and 200 MiB of rows, removing 50 MiB of rows leaves 272 MiB in use. If the
+        // resident size then falls to 300 MiB, that is the same memory, so the larger resident size counts.
         let removed = self.mark.rows.saturating_sub(sample.rows);
         let used = sample.resident.max(self.mark.resident).saturating_sub(removed);
         if used >= sample.resident {
             self.mark = sample;
         }
-        let is_fragmented = self.limit.is_some_and(|limit| sample.resident >= part(limit, FRAGMENTED));
+
+        let is_fragmented = self.limit.is_some_and(|limit| sample.resident >= threshold(limit, FRAGMENTED));
         if is_fragmented { sample.resident } else { used.min(sample.resident) }
     }
 }
 
-fn part(limit: u64, parts: u64) -> u64 {
+/// A threshold in bytes.
+fn threshold(limit: u64, parts: u64) -> u64 {
     (limit / PARTS).saturating_mul(parts)
 }
 
+/// The headroom with `used` bytes in use. It depends on the one `before`, for hysteresis.
 fn headroom(limit: u64, used: u64, before: Headroom) -> Headroom {
-    let is_full = used >= limit || (before == Headroom::Full && used >= part(limit, ROWS_AGAIN));
-    let replicas_until = if before == Headroom::Replicas { NO_REPLICAS } else { REPLICAS_AGAIN };
-    match used {
-        _ if is_full => Headroom::Full,
-        _ if used < part(limit, replicas_until) => Headroom::Replicas,
-        _ => Headroom::Rows,
+    let stays_full = before == Headroom::Full && used >= threshold(limit, ROWS_AGAIN);
+    if used >= limit || stays_full {
+        return Headroom::Full;
     }
+
+    let replicas_below = if before == Headroom::Replicas { NO_REPLICAS } else { REPLICAS_AGAIN };
+    if used < threshold(limit, replicas_below) { Headroom::Replicas } else { Headroom::Rows }
 }
 
 #[cfg(test)]

@@ -1,29 +1,35 @@
 //! PURE: the workers of a node, which own its replicas and dispatch the messages for them.
 //!
-//! Three state machines decide; threads, sockets, timers and models belong to their driver (a node's runtime,
-//! or the simulator's scheduler):
+//! A node's partitions are divided among its workers, and only its worker changes a partition. For each of
+//! its partitions a worker has a *unit*, which may hold a replica. The state machine of that replica is its
+//! *core* ([`Core`](crate::partition::Core)).
 //!
-//! - [`Worker`]: owns a share of the partitions. It feeds their cores, starts and drops replicas as the
-//!   placement says, serves subscriptions, and replicates their entries over one link to each other worker;
-//! - [`Supervision`](supervision::Supervision): connects the node's failure detector with its workers and its
-//!   peers;
-//! - [`Proposals`]: batches the configuration changes that the node's primaries propose.
+//! This module has three state machines. Threads, sockets, timers and models belong to their driver, which is
+//! a node's runtime or the simulator's scheduler.
 //!
-//! One tick of a worker:
+//! - [`Worker`] owns a share of the partitions. It passes messages to their cores, starts and drops replicas
+//!   as the catalog's placement says, serves subscriptions, and replicates entries over one *link* to each
+//!   worker of another node.
+//! - [`Supervision`](supervision::Supervision) connects the node's failure detector with its workers and its
+//!   peers.
+//! - [`Proposals`] batches the configuration changes that the node's primaries propose.
 //!
-//! 1. [`Worker::handle`], once for each message, then [`Worker::exchange`]; scores that are there at once are
-//!    handed back before the tick ends; so are the receipts for [`Worker::take_writes`];
+//! A *tick* is the messages that a worker handles together. Its driver makes these calls:
+//!
+//! 1. [`Worker::handle`], once for each message, then [`Worker::exchange`]. Scores that are available at once
+//!    are handed back before the tick ends, and so are the receipts for [`Worker::take_writes`].
 //! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have
-//!    to send;
-//! 3. [`Worker::send`]: one message for each link, and for each node one with its frames and one with its
-//!    remaining exchanges;
+//!    to send.
+//! 3. [`Worker::send`]: one message for each link. Each node also gets one with its *frames*, the messages
+//!    between replicas outside of a link, and one with its remaining *exchanges*, the messages between
+//!    different partitions.
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
 //! Architecture invariants:
 //! - A replica lives exactly as long as the placement names it on this node, under one join id. Its rows
-//!   outlive it while the node is a former holder.
+//!   outlive it, as a *dormant* copy, while the catalog lists the node as a former holder of the partition.
 //! - A placement reaches the workers before any lease that was granted by it.
-//! - Nothing here waits: what is lost on its way is repeated by the cores.
+//! - Nothing here blocks. If a message is lost, its core sends it again.
 
 mod deadlines;
 mod durable;

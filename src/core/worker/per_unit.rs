@@ -1,4 +1,5 @@
-//! A number of bytes for each unit of a worker, and their sum.
+//! A number of bytes for each *unit* of a worker, that is, for each of its partitions. The sum is kept up to
+//! date, because the worker compares it with a limit in every tick.
 
 use std::cmp::Reverse;
 
@@ -13,7 +14,7 @@ impl BytesPerUnit {
         BytesPerUnit { each: vec![0; units], total: 0 }
     }
 
-    /// A unit has so many bytes by now.
+    /// Sets the bytes of a unit.
     pub(super) fn note(&mut self, unit: usize, bytes: u64) {
         if let Some(known) = self.each.get_mut(unit) {
             self.total = self.total - *known + bytes;
@@ -21,12 +22,12 @@ impl BytesPerUnit {
         }
     }
 
-    /// Those of all units.
+    /// The sum over all units.
     pub(super) fn total(&self) -> u64 {
         self.total
     }
 
-    /// The unit that has most of them.
+    /// The unit with the most bytes; among equal ones, the first.
     pub(super) fn largest(&self) -> Option<usize> {
         (0..self.each.len()).min_by_key(|unit| Reverse(self.each[*unit]))
     }

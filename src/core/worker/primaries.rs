@@ -1,4 +1,4 @@
-//! The node of each partition's primary, by the latest placement that this node knows.
+//! The routing table of a node: the node of each partition's primary, by the latest placement that it knows.
 
 use embergrid_catalog::Catalog;
 use embergrid_types::{Class, Error, NodeId, PartitionId, PlacementVersion};
@@ -7,14 +7,14 @@ use embergrid_types::{Class, Error, NodeId, PartitionId, PlacementVersion};
 #[derive(Debug, Default)]
 pub struct Primaries {
     placement: PlacementVersion,
-    /// By partition; none where the rows are lost.
+    /// Indexed by partition; `None` for a partition that is lost.
     nodes: Vec<Option<NodeId>>,
 }
 
 impl Primaries {
     /// The primaries in a catalog.
     pub fn of(catalog: &Catalog) -> Self {
-        let nodes = catalog.configurations().iter().map(|held| held.primary_node());
+        let nodes = catalog.configurations().iter().map(|configuration| configuration.primary_node());
         Primaries { placement: catalog.placement, ..Primaries::at(nodes) }
     }
 
@@ -28,13 +28,11 @@ impl Primaries {
         self.placement
     }
 
-    /// The node of the partition's primary; none if the partition is lost.
+    /// The node of the partition's primary; `None` if the partition is lost.
     pub fn node(&self, partition: PartitionId) -> Option<NodeId> {
         self.nodes.get(usize::from(partition.0)).copied().flatten()
     }
-}
 
-impl Primaries {
     /// The error for a request to a partition whose primary is not on this node.
     pub fn elsewhere(partition: PartitionId, primary: Option<NodeId>) -> Error {
         match primary {
@@ -42,8 +40,13 @@ impl Primaries {
                 Error::new(Class::NotPrimary, format!("partition {partition} has its primary elsewhere"))
                     .hint(format!("it is on node {node}"))
             }
-            None => Error::unavailable(format!("partition {partition} is lost or being recovered: no node has all its rows"))
-                .hint("`embergrid cluster status` tells which; `embergrid cluster reset-lost` goes on with what is left"),
+            None => Error::unavailable(format!(
+                "partition {partition} is lost or being recovered: no node has all its rows"
+            ))
+            .hint(
+                "`embergrid cluster status` tells which; `embergrid cluster reset-lost` goes on with what is \
+                 left",
+            ),
         }
     }
 }

@@ -1,10 +1,12 @@
-//! Configuration changes on their way from a node's primaries to the control group: batched, each proposed
-//! once.
+//! Batches the configuration changes that a node's primaries propose, such as admitting or removing a
+//! replica, into commands for the control group, the Raft group that decides them.
 //!
-//! A primary repeats its proposal while it has no answer. Where answers take long, one change is asked for
-//! many times by the time that a command leaves: it is proposed once all the same, for the longer an entry of
-//! the control log, the longer the next answer takes. A refusal goes back as often as the change was asked
-//! for: primaries count their proposals.
+//! A primary repeats its proposal while it has no answer. If answers are slow, many copies of one change
+//! queue up before the next command leaves. The command has it only once, because a longer entry in the
+//! control log would make the next answer slower still.
+//!
+//! A refusal goes back once for each copy. A primary counts its copies, and knows that a change will never
+//! take effect only when all of them are refused (protocol rule 2).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,7 +18,7 @@ use crate::partition::Proposal;
 /// The most commands in flight. Several are allowed because a primary that hands over serves nobody until
 /// that is decided, so it should not wait for earlier proposals. Changes that arrive at the limit are batched
 /// into the next command, so a few commands remove a hanging node from all its partitions.
-const UNDER_WAY: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 
 /// A configuration change that a primary proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,68 +44,75 @@ pub struct Refused {
     pub join: JoinId,
 }
 
-/// Names a command under way.
+/// Identifies a command in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchId(u64);
 
 /// The outcome of a command.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// It was applied.
+    /// The command was applied. The response has a result for each change.
     Applied(Response),
-    /// It never will be.
+    /// The command will never be applied.
     NotTaken,
-    /// Nobody knows. The primaries learn it from the epoch, or propose again.
+    /// The outcome is unknown. The primaries learn it from the epoch of their partitions, or propose again.
     Unknown,
 }
 
 /// The consequences of an outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
-    /// To be handed to the workers.
+    /// The refusals, which the caller hands to the workers.
     pub refused: Vec<Refused>,
-    /// Replicas that were removed because they did not keep up.
+    /// The number of replicas that were removed because they did not keep up.
     pub removed: usize,
-    /// Replicas that were removed because their disks were behind.
+    /// The number of replicas that were removed because their disks were behind.
     pub stale: usize,
 }
 
 /// The proposals of a node's primaries.
 #[derive(Debug, Default)]
 pub struct Proposals {
+    /// The changes that are in no command yet, with all their copies.
     waiting: Vec<Proposed>,
+    /// The commands in flight.
     under_way: BTreeMap<BatchId, Batch>,
+    /// The number in the last [`BatchId`].
     last: u64,
 }
 
 impl Proposals {
-    /// A primary proposes a change.
+    /// Queues a change that a primary proposes.
     pub fn add(&mut self, proposed: Proposed) {
         self.waiting.push(proposed);
     }
 
-    /// The next command to propose; none if nothing waits, or too many are under way. Call it again after
-    /// each [`add`](Self::add) and each [`settle`](Self::settle).
+    /// The next command to propose; `None` if nothing is queued, or too many are in flight. Call it again
+    /// after each [`add`](Self::add) and each [`settle`](Self::settle).
     pub fn next_command(&mut self, catalog: &Catalog) -> Option<(BatchId, Command)> {
-        while self.under_way.len() < UNDER_WAY && !self.waiting.is_empty() {
+        while self.under_way.len() < MAX_IN_FLIGHT && !self.waiting.is_empty() {
             let count = self.waiting.len().min(MAX_CONFIGURATION_CHANGES);
-            let batch = Batch::of(self.waiting.drain(..count), catalog);
-            if let Some(command) = batch.command() {
-                self.last += 1;
-                let id = BatchId(self.last);
-                self.under_way.insert(id, batch);
-                return Some((id, command));
+            let batch = Batch::new(self.waiting.drain(..count), catalog);
+            if batch.changes.is_empty() {
+                // All of these changes were obsolete.
+                continue;
             }
+
+            let command = Command::Configure(batch.changes.iter().map(Proposed::change).collect());
+            self.last += 1;
+            let id = BatchId(self.last);
+            self.under_way.insert(id, batch);
+            return Some((id, command));
         }
         None
     }
 
-    /// A command is not under way any more.
+    /// Takes the outcome of a command, which is then no longer in flight.
     pub fn settle(&mut self, id: BatchId, outcome: Outcome) -> Settled {
         let Some(batch) = self.under_way.remove(&id) else { return Settled::default() };
         match outcome {
-            Outcome::Applied(Response::Configured(outcomes)) => {
-                batch.settled(|at| outcomes.get(at).is_some_and(Result::is_err))
+            Outcome::Applied(Response::Configured(results)) => {
+                batch.settled(|index| results.get(index).is_some_and(Result::is_err))
             }
             Outcome::NotTaken => batch.settled(|_| true),
             Outcome::Applied(_) | Outcome::Unknown => Settled::default(),
@@ -120,9 +129,10 @@ struct Batch {
 }
 
 impl Batch {
-    fn of(asked: impl Iterator<Item = Proposed>, catalog: &Catalog) -> Self {
+    /// Collects proposed changes, without duplicates and without obsolete ones.
+    fn new(proposals: impl Iterator<Item = Proposed>, catalog: &Catalog) -> Self {
         let mut batch = Batch::default();
-        for proposed in asked.filter(|proposed| !proposed.is_past(catalog)) {
+        for proposed in proposals.filter(|proposed| !proposed.is_obsolete(catalog)) {
             let copies = batch.copies.entry(proposed).or_default();
             *copies += 1;
             if *copies == 1 {
@@ -132,21 +142,17 @@ impl Batch {
         batch
     }
 
-    /// The command, unless nothing is left to propose.
-    fn command(&self) -> Option<Command> {
-        let changes = self.changes.iter().map(Proposed::change);
-        (!self.changes.is_empty()).then(|| Command::Configure(changes.collect()))
-    }
-
-    /// The outcome is known; `is_refused` tells it of each change.
+    /// The consequences of a known outcome. `is_refused` tells it for the change at each index.
     fn settled(&self, is_refused: impl Fn(usize) -> bool) -> Settled {
         let mut settled = Settled::default();
-        for (at, proposed) in self.changes.iter().enumerate() {
+        for (index, proposed) in self.changes.iter().enumerate() {
             let Proposed { partition, epoch, change, .. } = *proposed;
             match change {
-                Proposal::Remove { .. } => settled.removed += usize::from(!is_refused(at)),
-                Proposal::RemoveStale { .. } => settled.stale += usize::from(!is_refused(at)),
-                Proposal::Admit { join } | Proposal::HandOver { join } if is_refused(at) => {
+                Proposal::Remove { .. } if !is_refused(index) => settled.removed += 1,
+                Proposal::RemoveStale { .. } if !is_refused(index) => settled.stale += 1,
+                // A primary has to act as if these two might take effect, until it hears that they never
+                // will.
+                Proposal::Admit { join } | Proposal::HandOver { join } if is_refused(index) => {
                     let copies = self.copies.get(proposed).copied().unwrap_or_default();
                     settled.refused.extend(std::iter::repeat_n(Refused { partition, epoch, join }, copies));
                 }
@@ -163,9 +169,9 @@ impl Proposed {
         ConfigurationChange { partition, generation, epoch, step: change.step() }
     }
 
-    /// Whether the partition has moved on: the change will never take effect, and its primary learns why from
-    /// the epoch.
-    fn is_past(&self, catalog: &Catalog) -> bool {
+    /// Whether the partition has a later configuration by now. The change will then never take effect, and
+    /// its primary learns that from the new epoch.
+    fn is_obsolete(&self, catalog: &Catalog) -> bool {
         catalog
             .configuration(self.partition)
             .is_some_and(|present| (self.generation, self.epoch) < (present.generation, present.epoch))

@@ -1,8 +1,14 @@
-//! Connects a node's failure detector with its workers and its peers: heartbeats out, leases and placements
-//! in.
+//! Connects a node's failure detector, the [`Supervisor`], with its workers and its peers.
 //!
-//! A lease for what a node holds alone counts only after the placement by which it was granted (protocol rule
-//! 14): the effects come in an order in which the workers hear of the placement first.
+//! Every node sends a heartbeat ([`Beacon`]) to all members. Besides being a sign of life, it carries the
+//! sender's use of memory and disk, and its clock. From these, [`Supervision`] derives which nodes are full,
+//! and the cluster's time of day. It also passes each new *placement*, the assignment of partitions to nodes,
+//! on to the workers.
+//!
+//! A primary without backups has no replica that could grant it a lease, so the leader of the control group
+//! does, in answer to a heartbeat (protocol rule 14). Such a [`Grant`] counts only together with the
+//! placement by which it was made. So the effects come in an order in which the workers hear of the placement
+//! first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +35,7 @@ const REPORT_US: u64 = 10 * BEACON_EVERY_US;
 pub enum Message {
     /// A heartbeat, with the sender's time of day.
     Beacon(Beacon, Reading),
-    /// The control leader's lease for what the receiver holds alone.
+    /// The control leader's lease for the partitions that the receiver holds without a backup.
     Grant(Grant),
     /// The partitions that a primary does not serve at the moment.
     Unserved {
@@ -41,7 +47,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether that node may send it: none speaks for another.
+    /// Whether `node` may have sent this message. No node speaks for another.
     pub fn may_come_from(&self, node: NodeId) -> bool {
         match self {
             Message::Beacon(beacon, _) => beacon.from == node,
@@ -68,7 +74,7 @@ pub enum Effect {
     FullDisks(Arc<BTreeSet<NodeId>>),
     /// Report that the wall clock has stepped against the monotonic one.
     ClockStepped {
-        /// By how much; negative if back.
+        /// The size of the step in milliseconds; negative if the clock was set back.
         ms: i64,
     },
     /// Send a message to another node. It may be lost.
@@ -80,14 +86,14 @@ pub enum Effect {
     },
     /// Propose a command, and hand back [`Input::Outcome`].
     Propose {
-        /// Comes back with the outcome.
+        /// The id that comes back with the outcome.
         proposal: ProposalId,
         /// The command.
         command: Box<Command>,
     },
     /// Have a quorum confirm that this node leads, and hand back [`Input::Confirmed`].
     Confirm {
-        /// Comes back with it.
+        /// The number that comes back with the confirmation.
         round: u64,
     },
 }
@@ -98,28 +104,30 @@ struct Report {
     until_us: u64,
 }
 
-/// The failure detector of one start of a node, and what it needs to know to act on a lease.
+/// The failure detector and the clock of one start of a node: see the [module](self).
 pub struct Supervision {
     me: NodeId,
     incarnation: Incarnation,
+    /// The duration of the control leader's lease at its holder.
     lease_us: u64,
     supervisor: Supervisor,
     timekeeper: Timekeeper,
     catalog: Arc<Catalog>,
-    /// The memory of each member, as its last heartbeat told.
+    /// The memory use of each member, from its last heartbeat.
     memory: BTreeMap<NodeId, MemoryUse>,
-    /// Granted by a placement that is not here yet.
+    /// A lease that has arrived before the placement by which it was granted.
     early: Option<Grant>,
     /// The unserved partitions that other nodes have reported last.
     reports: BTreeMap<NodeId, Report>,
-    /// Until when this node reports. The last reports are empty, so that others learn of the end.
+    /// The time until which this node reports its unserved partitions. The last reports are empty, so that
+    /// others learn that it serves them again.
     reporting_until_us: u64,
-    /// Filled and emptied within a call; kept for its capacity.
+    /// A scratch buffer that is empty between calls, and kept for its capacity.
     supervisor_effects: Vec<supervisor::Effect>,
 }
 
 impl Supervision {
-    /// One that knows of no catalog yet.
+    /// Creates a supervision that knows no catalog yet.
     pub fn new(me: NodeId, incarnation: Incarnation, settings: Settings) -> Self {
         Supervision {
             me,
@@ -136,12 +144,12 @@ impl Supervision {
         }
     }
 
-    /// Takes one input; appends what is to be done, in order.
+    /// Handles one input, and appends the resulting effects in order.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        if let Input::Catalog(catalog) = &input {
-            return self.follow(now, catalog.clone(), effects);
+        match input {
+            Input::Catalog(catalog) => self.follow(now, catalog, effects),
+            input => self.run_supervisor(now, input, effects),
         }
-        self.run_supervisor(now, input, effects);
     }
 
     /// Takes a message of another node.
@@ -164,19 +172,25 @@ impl Supervision {
     /// Sends heartbeats to all members, this node included. To be called every [`BEACON_EVERY_US`], with
     /// the wall clock of the machine. It renews the [`offset`](Self::offset).
     pub fn beacon(&mut self, now: Now, memory: MemoryUse, effects: &mut Vec<Effect>) {
-        let stepped = self.timekeeper.tick(now, self.clocks_expected());
-        effects.extend(stepped.map(|ms| Effect::ClockStepped { ms }));
-        let from = self.me;
-        let incarnation = self.incarnation;
-        let sent_us = now.mono_us;
-        let reach = self.supervisor.reach(now);
-        let beacon = Beacon { from, incarnation, sent_us, hears_you: true, reach, memory };
-        let others = self.catalog.members().map(|member| member.node.id).filter(|node| *node != from);
-        effects.extend(others.map(|to| {
+        if let Some(ms) = self.timekeeper.tick(now, self.clocks_expected()) {
+            effects.push(Effect::ClockStepped { ms });
+        }
+
+        let beacon = Beacon {
+            from: self.me,
+            incarnation: self.incarnation,
+            sent_us: now.mono_us,
+            hears_you: true,
+            reach: self.supervisor.reach(now),
+            memory,
+        };
+        for to in self.other_members() {
             let hears_you = self.supervisor.hears(now, to);
             let reading = self.timekeeper.reading(now, to);
-            Effect::Send { to, message: Message::Beacon(Beacon { hears_you, ..beacon }, reading) }
-        }));
+            let message = Message::Beacon(Beacon { hears_you, ..beacon }, reading);
+            effects.push(Effect::Send { to, message });
+        }
+
         self.take_beacon(now, beacon, effects);
     }
 
@@ -196,12 +210,12 @@ impl Supervision {
         self.timekeeper.note_partition_time(latest);
     }
 
-    /// The state of each member's time, as its last heartbeat told.
+    /// The state of each member's clock. That of another node is from its last heartbeat.
     pub fn clocks(&self, now: Now) -> BTreeMap<NodeId, ClockStatus> {
         self.timekeeper.others().chain([(self.me, self.timekeeper.status(now.mono_us))]).collect()
     }
 
-    /// The memory of each member, as its last heartbeat told.
+    /// The memory use of each member, from its last heartbeat.
     pub fn memory(&self) -> &BTreeMap<NodeId, MemoryUse> {
         &self.memory
     }
@@ -215,11 +229,11 @@ impl Supervision {
         if self.reporting_until_us <= now.mono_us {
             return;
         }
-        let others = self.catalog.members().map(|member| member.node.id).filter(|node| *node != self.me);
-        effects.extend(others.map(|to| {
+
+        for to in self.other_members() {
             let message = Message::Unserved { from: self.me, partitions: unserved.to_vec() };
-            Effect::Send { to, message }
-        }));
+            effects.push(Effect::Send { to, message });
+        }
     }
 
     /// This node's current observations of the others.
@@ -227,6 +241,7 @@ impl Supervision {
         let reports = self.reports.iter().filter(|(_, report)| now.mono_us < report.until_us);
         let unserved =
             reports.flat_map(|(node, report)| report.partitions.iter().map(|partition| (*node, *partition)));
+
         Observations {
             silent: self.supervisor.silent(now),
             unserved: unserved.collect(),
@@ -241,7 +256,7 @@ impl Supervision {
         self.supervisor.avoids_leading()
     }
 
-    /// When to hand in [`Input::Tick`], unless another input comes first.
+    /// The time at which [`Input::Tick`] is due, unless another input comes first.
     pub fn next_deadline(&self) -> u64 {
         self.supervisor.next_deadline()
     }
@@ -251,9 +266,15 @@ impl Supervision {
         &self.catalog
     }
 
-    /// The number of members, also those that are down: the last node of three must not believe its clock
-    /// when it restarts first. Of two, the one that stays has nobody else to wait for. Members that have left
-    /// count too: they may have returned since this node stored its catalog.
+    fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        self.catalog.members().map(|member| member.node.id).filter(move |node| *node != self.me)
+    }
+
+    /// The number of clocks that the cluster has. Only if that is 1 does a node trust its own.
+    ///
+    /// Members that are down count too: if all three nodes stop, the first to restart must not believe its
+    /// clock. So do members that have left, since they may have returned after this node stored its catalog.
+    /// The exception is the survivor of two, which has no other clock to wait for.
     fn clocks_expected(&self) -> usize {
         match self.catalog.members().len() {
             2 if self.catalog.up().len() < 2 => 1,
@@ -261,11 +282,14 @@ impl Supervision {
         }
     }
 
+    /// Takes a heartbeat, which may be this node's own.
     fn take_beacon(&mut self, now: Now, beacon: Beacon, effects: &mut Vec<Effect>) {
         self.run_supervisor(now, Input::Beacon(beacon), effects);
         if self.catalog.member(beacon.from).is_none() {
             return;
         }
+
+        // The workers are told only when the sender's memory or disk becomes full, or ceases to be.
         let before = self.memory.insert(beacon.from, beacon.memory).unwrap_or_default();
         if beacon.memory.is_full() != before.is_full() {
             effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full).into()));
@@ -275,27 +299,33 @@ impl Supervision {
         }
     }
 
-    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> BTreeSet<NodeId> {
-        self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect()
+    /// The members whose last reported memory use meets a condition.
+    fn nodes_where(&self, condition: impl Fn(&MemoryUse) -> bool) -> BTreeSet<NodeId> {
+        self.memory.iter().filter(|(_, memory)| condition(memory)).map(|(node, _)| *node).collect()
     }
 
-    /// The placement first: what follows from the catalog may be decided by it.
+    /// Adopts a new catalog.
     fn follow(&mut self, now: Now, catalog: Arc<Catalog>, effects: &mut Vec<Effect>) {
         self.memory.retain(|node, _| catalog.member(*node).is_some());
         self.timekeeper.keep_nodes(|node| catalog.member(node).is_some());
+
+        // The placement goes out first, because a lease that follows from the catalog may be granted by it.
         let before = std::mem::replace(&mut self.catalog, catalog.clone());
         if catalog.placement > before.placement {
             effects.push(Effect::Placement(catalog.clone()));
         }
+
         self.run_supervisor(now, Input::Catalog(catalog), effects);
         if let Some(grant) = self.early.take() {
             self.take_grant(grant, effects);
         }
     }
 
+    /// Lets the supervisor handle an input, and translates its effects.
     fn run_supervisor(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         let mut supervisor_effects = std::mem::take(&mut self.supervisor_effects);
         self.supervisor.handle(now, input, &mut supervisor_effects);
+
         for effect in supervisor_effects.drain(..) {
             match effect {
                 supervisor::Effect::Propose { proposal, command } => {
@@ -308,11 +338,12 @@ impl Supervision {
                 }
             }
         }
+
         self.supervisor_effects = supervisor_effects;
     }
 
-    /// A lease for what this node holds alone. It counts for this start of the node only, and waits for the
-    /// placement by which it was granted.
+    /// Takes a lease for the partitions that this node holds without a backup. It counts for this start of
+    /// the node only, and waits for the placement by which it was granted.
     fn take_grant(&mut self, grant: Grant, effects: &mut Vec<Effect>) {
         if grant.to != self.me || grant.incarnation != self.incarnation {
             return;
@@ -321,6 +352,9 @@ impl Supervision {
             self.early = Some(grant);
             return;
         }
+
+        // The lease counts from when this node sent its heartbeat, so it ends here before it does at the
+        // leader.
         effects.push(Effect::Lease { until_us: grant.sent_us.saturating_add(self.lease_us) });
     }
 }

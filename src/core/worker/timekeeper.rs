@@ -1,8 +1,14 @@
-//! Cluster time (protocol rule 55): the time of day that most clocks agree on.
+//! Cluster time: the time of day that most nodes' clocks agree on (protocol rule 55).
 //!
-//! A node never dates anything by its wall clock. It adds an offset to its monotonic clock, and takes a new
-//! offset from the wall clocks with every heartbeat. So a wall clock that steps has no effect before it has
-//! been compared with the others.
+//! Rows expire and events are dated by this time, so one wrong clock could expire rows that should be kept. A
+//! node therefore never dates anything by its wall clock. It adds an [`Offset`] to its monotonic clock, and
+//! chooses that offset again with every heartbeat, from its own wall clock and the [`Reading`]s in the
+//! heartbeats of the others. So a wall clock that steps has no effect before it has been compared with the
+//! others.
+//!
+//! If most clocks agree with their median, the node follows them. Otherwise it keeps its offset, which is
+//! called *holdover*. A node that has just started, and finds neither a majority nor a node that knows the
+//! time, does not know the time either.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +18,10 @@ use serde::{Deserialize, Serialize};
 
 /// Clocks that differ by at most this much agree.
 const TOLERANCE_MS: u64 = 2_000;
-/// A reading counts for this long after the heartbeat that it answers was sent, which bounds its error too.
+/// A reading counts for this long after the heartbeat that it echoes was sent. That also bounds its error.
 const READING_US: u64 = 1_000_000;
-/// Partition time that is further ahead of cluster time is reported. Clocks that agree cannot cause that.
+/// Partition time, the time that a partition's entries carry, is reported if it is further ahead of cluster
+/// time than this. Clocks that agree cannot cause that.
 const AHEAD_MS: u64 = 5 * TOLERANCE_MS;
 
 /// Cluster time minus the monotonic clock, in milliseconds.
@@ -48,10 +55,10 @@ impl Offset {
 /// The state of a node's time, as status and metrics show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStatus {
-    /// Its wall clock minus cluster time; none while it does not know cluster time.
+    /// Its wall clock minus cluster time; `None` while it does not know cluster time.
     pub skew_ms: Option<i64>,
-    /// The lead of partition time over cluster time in the partitions that it leads, if it is more than
-    /// clocks may differ.
+    /// The lead of partition time over cluster time in the partitions whose primaries it holds, if that is
+    /// more than clocks may differ.
     pub partitions_ahead_ms: Option<u64>,
 }
 
@@ -65,30 +72,36 @@ impl ClockStatus {
 /// The part of a heartbeat that tells the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reading {
+    /// The sender's wall clock.
     wall: Timestamp,
     status: ClockStatus,
-    /// When the receiver sent the last heartbeat that has arrived, on its own monotonic clock. As in NTP, the
-    /// round trip bounds the age of the reading: one that has waited in a queue would look like a clock that
-    /// is behind.
+    /// The time at which the receiver sent the last heartbeat that has reached the sender, on the receiver's
+    /// monotonic clock. As in NTP, the round trip bounds the age of the reading. One that has waited in a
+    /// queue would otherwise look like a clock that is behind.
     echo_us: Option<u64>,
 }
 
 /// The last reading of another node.
 #[derive(Debug)]
 struct Peer {
+    /// The time at which it sent the heartbeat, on its own monotonic clock. The next reading for it echoes
+    /// this.
     sent_us: u64,
+    /// Its wall clock, as an offset from this node's monotonic clock.
     wall: Offset,
     status: ClockStatus,
+    /// The time from which the reading is too old to count.
     valid_until_us: u64,
 }
 
 /// Keeps a node's cluster time.
 #[derive(Debug)]
 pub(super) struct Timekeeper {
+    /// The offset that gives cluster time.
     offset: Offset,
-    /// The wall clock as it was read last.
+    /// This node's wall clock at the last tick, as an offset from its monotonic clock.
     own: Option<Offset>,
-    /// The latest partition time here, as of the last look.
+    /// The latest partition time that was noted for this node's primaries.
     partition_time: Timestamp,
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -109,34 +122,48 @@ impl Timekeeper {
 
     /// Takes the reading of a heartbeat that was sent at `sent_us`, on its sender's clock.
     pub(super) fn hear(&mut self, now_us: u64, from: NodeId, sent_us: u64, reading: Reading) {
-        // An echo from the future is that of an earlier start of this node.
-        let asked_us = reading.echo_us.filter(|echo_us| *echo_us <= now_us);
-        let valid_until_us = asked_us.map_or(0, |asked_us| asked_us + READING_US);
+        // Without an echo, the age of the reading is unknown, so it does not count. An echo from the future
+        // is that of an earlier start of this node.
+        let valid_until_us = match reading.echo_us {
+            Some(echo_us) if echo_us <= now_us => echo_us + READING_US,
+            _ => 0,
+        };
+
         let wall = Offset::of(reading.wall, now_us);
         self.peers.insert(from, Peer { sent_us, wall, status: reading.status, valid_until_us });
     }
 
-    /// Reads the wall clock, and recomputes cluster time. Returns by how much the wall clock has stepped, if
-    /// it has.
+    /// Recomputes cluster time from the wall clock in `now`, in a cluster of `members` nodes. If the wall
+    /// clock has stepped since the last call, returns the step in milliseconds.
     pub(super) fn tick(&mut self, now: Now, members: usize) -> Option<i64> {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = self.choose_offset(own, now.mono_us, members);
-        let before = self.own.replace(own).filter(|before| !before.agrees(own))?;
+
+        let before = self.own.replace(own)?;
+        if before.agrees(own) {
+            return None;
+        }
         Some(own.0.saturating_sub(before.0))
     }
 
+    /// Chooses the offset of cluster time. `own` is that of this node's wall clock.
     fn choose_offset(&self, own: Offset, now_us: u64, members: usize) -> Offset {
         if members == 1 || Mutant::TrustsOwnClock.is_on() {
             return own;
         }
-        let heard = || self.peers.values().filter(|peer| now_us < peer.valid_until_us);
-        let mut clocks: Vec<Offset> = heard().map(|peer| peer.wall).chain([own]).collect();
+
+        // Of two middle clocks, the earlier one is the median.
+        let mut clocks: Vec<Offset> = self.fresh_peers(now_us).map(|peer| peer.wall).chain([own]).collect();
         clocks.sort_unstable();
         let median = clocks[(clocks.len() - 1) / 2];
+
+        // A majority needs at least two clocks, or a node that hears no other would always trust its own.
         let agreeing = clocks.iter().filter(|clock| clock.agrees(median)).count();
-        if agreeing >= 2 && 2 * agreeing > clocks.len() {
+        let has_majority = agreeing >= 2 && 2 * agreeing > clocks.len();
+        if has_majority {
             return if own.agrees(median) { own } else { median };
         }
+
         // Holdover: without a majority, time goes on by the monotonic clock.
         if self.offset != Offset::UNKNOWN {
             return self.offset;
@@ -144,15 +171,29 @@ impl Timekeeper {
         if Mutant::StartsByOwnClock.is_on() {
             return own;
         }
-        let held =
-            heard().filter_map(|peer| Some(Offset(peer.wall.0.saturating_sub(peer.status.skew_ms?)))).min();
-        // Two members have no third to ask. The earlier clock expires no row that the other would keep.
-        let of_pair = (members == 2 && clocks.len() == 2).then_some(median);
-        held.or(of_pair).unwrap_or(Offset::UNKNOWN)
+
+        // This node has just started. It adopts the cluster time of another, which is that node's wall clock
+        // minus its skew.
+        let known_offsets = self.fresh_peers(now_us).filter_map(|peer| {
+            let skew_ms = peer.status.skew_ms?;
+            Some(Offset(peer.wall.0.saturating_sub(skew_ms)))
+        });
+        if let Some(earliest) = known_offsets.min() {
+            return earliest;
+        }
+
+        // Two members have no third to ask. They take the earlier clock, which expires no row that the other
+        // would keep.
+        if members == 2 && clocks.len() == 2 { median } else { Offset::UNKNOWN }
     }
 
-    /// An operator vouches for the wall clock. A majority still overrules it, and a time that is known never
-    /// moves forward by it: that would expire rows.
+    /// The other nodes whose readings still count.
+    fn fresh_peers(&self, now_us: u64) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(move |peer| now_us < peer.valid_until_us)
+    }
+
+    /// Takes the wall clock as cluster time, because an operator vouches for it. A majority still overrules
+    /// it. A time that is known never moves forward by this, since that would expire rows.
     pub(super) fn trust(&mut self, now: Now) {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = if self.offset == Offset::UNKNOWN { own } else { self.offset.min(own) };
@@ -162,6 +203,7 @@ impl Timekeeper {
         self.partition_time = latest;
     }
 
+    /// Forgets the nodes that are no longer members.
     pub(super) fn keep_nodes(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.peers.retain(|node, _| is_member(*node));
     }
@@ -172,18 +214,22 @@ impl Timekeeper {
         Reading { wall: now.wall, status: self.status(now.mono_us), echo_us }
     }
 
+    /// The state of this node's time. It is empty while cluster time is unknown.
     pub(super) fn status(&self, now_us: u64) -> ClockStatus {
-        let Some(own) = self.own.filter(|_| self.offset != Offset::UNKNOWN) else {
+        let Some(own) = self.own else { return ClockStatus::default() };
+        if self.offset == Offset::UNKNOWN {
             return ClockStatus::default();
-        };
-        let ahead_ms = self.partition_time.0.saturating_sub(self.offset.now(now_us).wall.0);
+        }
+
+        let cluster_time = self.offset.now(now_us).wall;
+        let ahead_ms = self.partition_time.0.saturating_sub(cluster_time.0);
         ClockStatus {
             skew_ms: Some(own.0.saturating_sub(self.offset.0)),
             partitions_ahead_ms: u64::try_from(ahead_ms).ok().filter(|ahead_ms| *ahead_ms > AHEAD_MS),
         }
     }
 
-    /// The status of the other nodes, as they told it last.
+    /// The status of the other nodes, from their last heartbeats.
     pub(super) fn others(&self) -> impl Iterator<Item = (NodeId, ClockStatus)> {
         self.peers.iter().map(|(node, peer)| (*node, peer.status))
     }
@@ -261,9 +307,13 @@ mod tests {
     fn without_a_majority_time_is_held_over_and_passed_on() {
         let mut nodes = Nodes::new(&[0, 0, 0]);
         nodes.run();
-        (nodes.down, nodes.off_ms[0]) = (vec![1, 2], DAYS_MS);
+
+        nodes.down = vec![1, 2];
+        nodes.off_ms[0] = DAYS_MS;
         assert_eq!(nodes.run()[0], [Some(0)]);
-        (nodes.down, nodes.keepers[1]) = (vec![2], Timekeeper::new());
+
+        nodes.down = vec![2];
+        nodes.keepers[1] = Timekeeper::new();
         assert_eq!(nodes.run()[..2], [vec![Some(0)], vec![None, Some(0)]]);
     }
 

@@ -1,4 +1,8 @@
-//! The state of one partition in a worker.
+//! The state that a worker keeps for one partition.
+//!
+//! A worker has a [`Unit`] for each of its partitions, whether or not the node currently holds a replica of
+//! it. A [`Replica`] pairs the replica's state machine ([`Core`]) with the [`Feed`] that serves its
+//! subscribers.
 
 use embergrid_definitions::expr::StepBudget;
 use embergrid_types::{Error, JoinId, PartitionId, Seq};
@@ -13,20 +17,21 @@ use crate::{
 pub(super) struct Unit {
     pub(super) partition: PartitionId,
     pub(super) replica: Option<Replica>,
-    /// The copy that the node keeps without a replica.
+    /// The rows that the node keeps of the partition while it holds no replica.
     pub(super) dormant: Option<Box<Dormant>>,
-    /// The disk may have something of the partition.
+    /// Whether the disk may have data of the partition.
     pub(super) is_on_disk: bool,
-    /// Its core took an input in this tick.
+    /// Whether the unit is queued for the flush at the end of this tick.
     pub(super) is_touched: bool,
 }
 
 /// A replica and its subscribers.
 pub(super) struct Replica {
+    /// Identifies this addition of the replica. A node that leaves the partition and returns gets another id.
     pub(super) join: JoinId,
     pub(super) core: Core,
     pub(super) feed: Feed,
-    /// The feed is queued for a turn.
+    /// Whether the feed is in the worker's queue of feeds that have work.
     is_published: bool,
     /// The last entry, committed or not, at the end of the previous tick.
     pub(super) flushed: Seq,
@@ -37,13 +42,17 @@ impl Replica {
         Replica { join, core, feed: Feed::new(is_durable), is_published: false, flushed: Seq(0) }
     }
 
-    /// Returns true if the caller is to queue the feed for a turn: it has work, and is not queued yet.
+    /// Returns true if the caller has to queue the feed for [`Replica::serve_feed`]: it has work, and is not
+    /// queued yet.
     pub(super) fn publish(&mut self) -> bool {
-        self.feed.has_work(self.core.log(), self.core.view())
-            && !std::mem::replace(&mut self.is_published, true)
+        if !self.feed.has_work(self.core.log(), self.core.view()) || self.is_published {
+            return false;
+        }
+        self.is_published = true;
+        true
     }
 
-    /// Tells subscribers what was committed.
+    /// Sends the committed changes to the subscribers, as far as the budget of steps goes.
     pub(super) fn serve_feed(&mut self, steps: &StepBudget, events: &mut Vec<feed::Effect>) {
         self.is_published = false;
         self.with_feed(steps, |feed, source| feed.advance(source, events));
@@ -54,8 +63,7 @@ impl Replica {
         self.core.is_serving() && self.core.reader().check(now_us).is_ok()
     }
 
-    /// Hands an input to the feed. A subscription begins only at a primary with a valid lease: any other
-    /// replica may be behind, and would report an overrun to a subscriber that resumes from a later position.
+    /// Hands an input to the feed. `elsewhere` makes the error that redirects a subscriber to the primary.
     pub(super) fn handle_feed(
         &mut self,
         input: feed::Input,
@@ -64,19 +72,25 @@ impl Replica {
         steps: &StepBudget,
         events: &mut Vec<feed::Effect>,
     ) {
+        // A subscription begins only at a primary with a valid lease. Any other replica may be behind, and
+        // would tell a subscriber that resumes from a later position that it has missed changes.
         if let feed::Input::Subscribe { id, .. } = input {
-            let refusal = match self.core.is_serving() {
-                true => self.core.reader().check(now_us).err().map(Error::from),
-                false => Some(elsewhere()),
+            let refusal = if self.core.is_serving() {
+                self.core.reader().check(now_us).err().map(Error::from)
+            } else {
+                Some(elsewhere())
             };
             if let Some(error) = refusal {
                 self.feed.cancel(id);
-                return events.push(feed::Effect::End { to: id, error });
+                events.push(feed::Effect::End { to: id, error });
+                return;
             }
         }
+
         self.with_feed(steps, |feed, source| feed.handle(input, source, events));
     }
 
+    /// Calls `act` with the feed, and with the log and the rows that it reads.
     fn with_feed(&mut self, steps: &StepBudget, act: impl FnOnce(&mut Feed, &Source<'_>)) {
         let reader = self.core.reader();
         let source = Source { log: self.core.log(), reader: &reader, view: self.core.view(), steps };
@@ -90,15 +104,19 @@ impl Unit {
     }
 }
 
-/// The index of a partition among the units of one of so many workers; none for another worker's.
+/// The index of a partition among the units of one of `workers` workers; `None` if another worker owns it. A
+/// worker owns every `workers`th partition.
 #[inline]
 pub(super) fn unit_in(units: &[Unit], workers: usize, partition: PartitionId) -> Option<usize> {
     let unit = usize::from(partition.0) / workers;
     (units.get(unit)?.partition == partition).then_some(unit)
 }
 
-/// The replica of a partition among those units.
+/// The core of a partition among those units, if there is one. It borrows only the units, so the caller can
+/// change other fields of the worker meanwhile.
 #[inline]
 pub(super) fn core_in(units: &[Unit], workers: usize, partition: PartitionId) -> Option<&Core> {
-    Some(&units[unit_in(units, workers, partition)?].replica.as_ref()?.core)
+    let unit = unit_in(units, workers, partition)?;
+    let replica = units[unit].replica.as_ref()?;
+    Some(&replica.core)
 }

@@ -1,4 +1,9 @@
-//! The shares of stored rows, by the decisions that were served.
+//! Counts the shares of outcomes, rules and labels in stored rows, to make a reference for drift or to
+//! compare them with one.
+//!
+//! The rules are not run again: a row counts with the decision that it has stored. A share is a number of
+//! *hits*, divided by the rows that could have had it. The second number needs care, because the rows may
+//! have been decided by several revisions of the binding, with different rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +17,13 @@ use super::{SharePlan, ShareTraffic, label_of, label_shares, labels::has_room, r
 #[derive(Debug)]
 pub struct StoredShares<'a> {
     plan: &'a SharePlan,
+    /// The number of all rows.
     rows: u64,
+    /// The number of rows with a decision, without those of time-only rules.
     decided: u64,
     /// The hits of each share of the plan, and of the classes of labels. Other texts are not kept.
     hits: BTreeMap<VariableKind, BTreeMap<String, u64>>,
+    /// The decided rows by the revision that their rule column names.
     revisions: BTreeMap<u32, Revision>,
     /// The labels that are null in some row, and so may yet arrive.
     awaited: BTreeSet<&'a str>,
@@ -25,12 +33,12 @@ pub struct StoredShares<'a> {
 #[derive(Debug, Default)]
 struct Revision {
     rows: u64,
-    /// The rules of the plan that they name.
+    /// The rules of the plan that have matched one of these rows.
     rules: BTreeSet<String>,
 }
 
 impl<'a> StoredShares<'a> {
-    /// No rows.
+    /// Counts of no rows, with an entry for each share of the plan.
     pub fn new(plan: &'a SharePlan) -> Self {
         let mut hits = BTreeMap::<_, BTreeMap<_, _>>::new();
         for (kind, name, _) in plan.count(&[]).iter() {
@@ -43,14 +51,23 @@ impl<'a> StoredShares<'a> {
     pub fn add(&mut self, row: RowRef<'_>) {
         let plan = self.plan;
         self.rows += 1;
-        plan.labels.iter().for_each(|(label, column)| self.add_label(label, row.value(*column)));
+        for (label, column) in &plan.labels {
+            self.add_label(label, row.value(*column));
+        }
+
         let Some(decider) = plan.decider() else { return };
+        let Some(outcome) = row.value(decider.column).as_str() else { return };
         let rule = decider.rule_column.and_then(|column| row.value(column).as_str());
-        let is_time_only = rule.is_some_and(|rule| plan.time_only.contains(rule_name(rule)));
-        if let Some(outcome) = row.value(decider.column).as_str().filter(|_| !is_time_only) {
-            self.decided += 1;
-            self.hit(VariableKind::Outcome, outcome);
-            rule.into_iter().for_each(|rule| self.add_rule(rule));
+
+        // The share of a time-only rule, such as a test of the weekday, changes by design.
+        if rule.is_some_and(|rule| plan.time_only.contains(rule_name(rule))) {
+            return;
+        }
+
+        self.decided += 1;
+        self.hit(VariableKind::Outcome, outcome);
+        if let Some(rule) = rule {
+            self.add_rule(rule);
         }
     }
 
@@ -58,6 +75,7 @@ impl<'a> StoredShares<'a> {
         if matches!(value, Scalar::Null) {
             self.awaited.insert(label);
         }
+
         let hits = self.hits.entry(VariableKind::Label).or_default();
         for share in label_shares(label, value) {
             if hits.contains_key(&share) || has_room(&share, hits.keys().map(String::as_str)) {
@@ -66,10 +84,14 @@ impl<'a> StoredShares<'a> {
         }
     }
 
+    /// Counts the text of a rule column, such as `high@7` or `high@7:fallback`.
     fn add_rule(&mut self, stored: &str) {
         let Some((name, revision)) = stored.trim_end_matches(FALLBACK_SUFFIX).split_once('@') else { return };
         let Ok(revision) = revision.parse() else { return };
+
+        // A rule that has fallen back could not be evaluated, so that is no hit of the rule.
         let is_hit = !stored.ends_with(FALLBACK_SUFFIX) && self.hit(VariableKind::Rule, name);
+
         let revision = self.revisions.entry(revision).or_default();
         revision.rows += 1;
         if is_hit && !revision.rules.contains(name) {
@@ -77,12 +99,15 @@ impl<'a> StoredShares<'a> {
         }
     }
 
-    /// Returns whether the plan has this share.
+    /// Adds a hit to a share. Returns false if the plan lacks that share, as for a rule that has since been
+    /// removed.
     fn hit(&mut self, kind: VariableKind, name: &str) -> bool {
-        self.hits.get_mut(&kind).and_then(|names| names.get_mut(name)).map(|hits| *hits += 1).is_some()
+        let Some(hits) = self.hits.get_mut(&kind).and_then(|names| names.get_mut(name)) else { return false };
+        *hits += 1;
+        true
     }
 
-    /// The counts so far.
+    /// The counts so far. A label has *settled* if no row still awaits it.
     pub fn counts(&self) -> ShareTraffic {
         let mut counts = ShareTraffic::default();
         for (kind, names) in &self.hits {
@@ -97,17 +122,30 @@ impl<'a> StoredShares<'a> {
         counts
     }
 
-    /// The rows that could have had a share. Another revision is known to have a rule only if a row names it.
+    /// The number of rows that could have had a share.
     fn rows_of(&self, kind: VariableKind, name: &str) -> u64 {
-        let Some(decider) = self.plan.decider().filter(|_| kind != VariableKind::Label) else {
+        if kind == VariableKind::Label {
             return self.rows;
-        };
-        if kind == VariableKind::Rule {
-            let with_rule =
-                self.revisions.iter().filter(|(at, it)| **at == decider.revision || it.rules.contains(name));
-            return with_rule.map(|(_, revision)| revision.rows).sum();
         }
-        // Only the rule's column tells the decisions of time-only rules from the others.
-        if decider.rule_column.is_some() || self.plan.time_only.is_empty() { self.decided } else { 0 }
+        let Some(decider) = self.plan.decider() else { return self.rows };
+
+        // A new rule could not match the rows of older revisions. The plan's revision has the rule for sure,
+        // but another one is known to have it only if a row names it.
+        if kind == VariableKind::Rule {
+            let mut rows = 0;
+            for (number, revision) in &self.revisions {
+                if *number == decider.revision || revision.rules.contains(name) {
+                    rows += revision.rows;
+                }
+            }
+            return rows;
+        }
+
+        // Without a rule column, the decisions of time-only rules cannot be told from the others. The
+        // outcomes then get no rows, and so are not compared.
+        if decider.rule_column.is_none() && !self.plan.time_only.is_empty() {
+            return 0;
+        }
+        self.decided
     }
 }

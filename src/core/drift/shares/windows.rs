@@ -1,4 +1,11 @@
-//! Sliding windows over a node's outcomes, rules and labels: the present, and the days before it.
+//! The sliding windows in which a node counts the outcomes, rules and labels of live writes, for drift
+//! monitoring.
+//!
+//! Each share has a series of hourly counts, which is split into two windows. The *present* is the one that
+//! is judged. The *past* lies before it, and is its reference unless the user has set another.
+//!
+//! A label, such as a chargeback, is counted when it arrives, which may be a week after its row. So labels
+//! have longer windows. Their rate is *settled* only once the node has counted for a whole present window.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -12,21 +19,34 @@ use crate::drift::windows::{HOUR_US, HOURS};
 /// The window for labels. It always includes a weekly file of chargebacks, even if the next is a day late.
 const LABEL_HOURS: u64 = 8 * HOURS;
 
-/// The lengths of the present window and of the one before it, in hours.
-fn lengths(kind: VariableKind) -> (u64, u64) {
-    if kind == VariableKind::Label { (LABEL_HOURS, 28 * HOURS) } else { (HOURS, 7 * HOURS) }
+/// The lengths of the two windows of a share, in hours.
+struct Lengths {
+    present: u64,
+    past: u64,
 }
 
-/// The shares of one binding on one node. Times are on the node's monotonic clock.
+impl Lengths {
+    fn of(kind: VariableKind) -> Self {
+        if kind == VariableKind::Label {
+            Lengths { present: LABEL_HOURS, past: 28 * HOURS }
+        } else {
+            Lengths { present: HOURS, past: 7 * HOURS }
+        }
+    }
+}
+
+/// The shares of one binding on one node, by kind and name. Times are on the node's monotonic clock.
 #[derive(Debug, Default)]
 pub struct ShareWindows(BTreeMap<(VariableKind, String), Series>);
 
+/// The counts of one share.
 #[derive(Debug, Default)]
 struct Series {
+    /// The hour in which counting began.
     first_hour: u64,
-    /// By the number of the hour.
+    /// The counts of each hour, by the number of the hour.
     hours: BTreeMap<u64, Frequency>,
-    /// The labels of rows that are older than the counts.
+    /// The hits that are labels of rows from before counting began.
     of_older_rows: u64,
 }
 
@@ -35,7 +55,8 @@ struct Series {
 pub struct ShareTraffic {
     /// The last 24 hours, or 8 days for labels.
     pub present: ShareCounts,
-    /// Up to 7 days before that, or 28 for labels. A share appears once these are as long as its present.
+    /// Up to 7 days before that, or 28 for labels. A share appears here once its past is as long as its
+    /// present.
     pub past: ShareCounts,
     /// The labels in `present` that have had time to arrive: those of nodes with a full window. Other rates
     /// are lower bounds.
@@ -51,21 +72,38 @@ impl ShareWindows {
         self.expire(now_us / HOUR_US);
     }
 
-    /// Adds a label that was just set. One of a row that is older than the counts is left out until the
-    /// window is full: otherwise the labels of a week could be divided by the rows of an hour.
+    /// Adds a label that was just set. `name` is that of the label or of one of its classes, such as
+    /// `verdict = fraud`.
+    ///
+    /// The label of a row from before counting began is left out until the window is full. Otherwise, after a
+    /// restart, the labels of a week could be divided by the rows of an hour.
     pub fn add_label(&mut self, now_us: u64, name: &str, is_of_older_row: bool) {
-        let find = |name: &str| self.0.get(&(VariableKind::Label, name.to_owned()));
-        let known = self.0.keys().filter(|(kind, _)| *kind == VariableKind::Label).map(|(_, it)| it.as_str());
-        if find(name).is_none() && !has_room(name, known) {
-            return;
+        // The number of classes is limited, since a label may be free text.
+        if self.label_series(name).is_none() {
+            let labels = self.0.keys().filter(|(kind, _)| *kind == VariableKind::Label);
+            if !has_room(name, labels.map(|(_, known)| known.as_str())) {
+                return;
+            }
         }
-        // A class has been counted for as long as its label.
-        let first_hour = find(label_of(name)).map_or(now_us / HOUR_US, |label| label.first_hour);
+
+        // A class that first appears now has been counted, without hits, for as long as its label.
+        let first_hour = match self.label_series(label_of(name)) {
+            Some(label) => label.first_hour,
+            None => now_us / HOUR_US,
+        };
+
         let series = self.add_one(now_us, VariableKind::Label, name, Frequency { hits: 1, rows: 0 });
         series.first_hour = first_hour;
-        series.of_older_rows += u64::from(is_of_older_row);
+        if is_of_older_row {
+            series.of_older_rows += 1;
+        }
     }
 
+    fn label_series(&self, name: &str) -> Option<&Series> {
+        self.0.get(&(VariableKind::Label, name.to_owned()))
+    }
+
+    /// Adds to the present hour of one share, and returns its series.
     fn add_one(&mut self, now_us: u64, kind: VariableKind, name: &str, frequency: Frequency) -> &mut Series {
         let hour = now_us / HOUR_US;
         let series =
@@ -77,35 +115,49 @@ impl ShareWindows {
     /// Sums both windows.
     pub fn traffic(&mut self, now_us: u64) -> ShareTraffic {
         let hour = now_us / HOUR_US;
-        let mut traffic = ShareTraffic::default();
         self.expire(hour);
+
+        let mut traffic = ShareTraffic::default();
         for ((kind, name), series) in &self.0 {
-            let sum = |hours: Range<u64>| series.hours.range(hours).map(|(_, it)| *it).sum::<Frequency>();
-            let (length, _) = lengths(*kind);
-            let start = (hour + 1).saturating_sub(length);
-            let mut present = sum(start..u64::MAX);
-            if *kind == VariableKind::Label && start <= series.first_hour {
-                present.hits = present.hits.saturating_sub(series.of_older_rows);
-            } else if *kind == VariableKind::Label {
-                traffic.settled.add(*kind, name, present);
+            let length = Lengths::of(*kind).present;
+            let present_start = (hour + 1).saturating_sub(length);
+
+            let mut present = series.sum(present_start..u64::MAX);
+            if *kind == VariableKind::Label {
+                let is_window_full = series.first_hour < present_start;
+                if is_window_full {
+                    traffic.settled.add(*kind, name, present);
+                } else {
+                    present.hits = present.hits.saturating_sub(series.of_older_rows);
+                }
             }
             traffic.present.add(*kind, name, present);
-            if series.first_hour + length <= start {
-                traffic.past.add(*kind, name, sum(0..start));
+
+            let is_past_long_enough = series.first_hour + length <= present_start;
+            if is_past_long_enough {
+                traffic.past.add(*kind, name, series.sum(0..present_start));
             }
         }
         traffic
     }
 
+    /// Drops the hours that have left both windows, and the shares that have no hours left.
     fn expire(&mut self, hour: u64) {
         self.0.retain(|(kind, _), series| {
-            let (present, past) = lengths(*kind);
-            while let Some(oldest) = series.hours.first_entry().filter(|it| it.key() + present + past <= hour)
+            let Lengths { present, past } = Lengths::of(*kind);
+            while let Some(oldest) = series.hours.first_entry()
+                && oldest.key() + present + past <= hour
             {
                 oldest.remove();
             }
             !series.hours.is_empty()
         });
+    }
+}
+
+impl Series {
+    fn sum(&self, hours: Range<u64>) -> Frequency {
+        self.hours.range(hours).map(|(_, frequency)| *frequency).sum()
     }
 }
 

@@ -1,8 +1,17 @@
 //! K-way merge of a source's splits by event time (protocol rule 99).
 //!
-//! Like Kafka Streams, it waits without limit for a split that is known to have unread records, and briefly
-//! for one at its end. That *idle wait* runs from the time at which a record was seen to exist, not from its
-//! turn, so a backlog pays it once. Like Flink, it stops waiting for a split that stays idle.
+//! A *split* is an ordered sequence of records, such as a Kafka partition or a file. Rolling features depend
+//! on the order of events, so reading one split ahead of the others would give wrong values. The caller
+//! pushes the records of each split into a [`Merge`], and pops them in the order of their keys. The order
+//! within each split is always kept.
+//!
+//! An event may *pass*, that is leave the merge, only when no other split can have an earlier one:
+//!
+//! - Like Kafka Streams, the merge waits without limit for a split that is known to have unread records, and
+//!   briefly for one at its end.
+//! - That brief *idle wait* runs from the time at which a record was seen to exist, not from when it came to
+//!   the front. So a backlog pays it once, and not for every record.
+//! - Like Flink, the merge stops waiting for a split that stays idle.
 
 mod split;
 
@@ -13,9 +22,10 @@ use embergrid_types::SplitId;
 
 use self::split::{Head, SplitQueue};
 
-/// A split is no longer waited for after so many idle waits in a row in which only other splits had events.
+/// A split is no longer waited for after this many idle waits in a row in which only other splits had events.
 const MAX_IDLE_WAITS: u64 = 100;
-/// The bytes that all splits together read ahead, unless [`MIN_CHUNK_BYTES`] for each are more.
+/// The bytes that all splits together read ahead. Each gets an equal share as its chunk, within the following
+/// bounds.
 const BUFFER_BYTES: usize = 2 << 20;
 const MIN_CHUNK_BYTES: usize = 8 << 10;
 const MAX_CHUNK_BYTES: usize = 256 << 10;
@@ -29,20 +39,21 @@ pub enum Tail {
     AtEnd,
     /// The split gets no further records.
     Finished,
-    /// Another split continues it. It is [wanted](Merge::wanted) once its records have passed, so that the
-    /// caller can turn to that one.
+    /// The split has ended, and another one continues it, as after the rotation of a log file. It is
+    /// [wanted](Merge::wanted) once its records have passed, so that the caller can go on to that one before
+    /// any further event passes.
     Continued,
 }
 
 /// A record in a [`Merge`].
 #[derive(Debug)]
 pub struct Held<K, T> {
-    /// The record's sort key; none if it is no event. It then directly follows the record before it in its
-    /// split.
+    /// The record's sort key, or `None` if it is no event. Such a record directly follows the one before it
+    /// in its split.
     pub key: Option<K>,
     /// The monotonic time at which it was seen to exist, in microseconds.
     pub seen_us: u64,
-    /// The memory that it takes.
+    /// The memory that it takes, in bytes.
     pub bytes: usize,
     /// The record.
     pub record: T,
@@ -57,20 +68,27 @@ pub struct Merge<K, T> {
     idle_wait_us: u64,
     splits: BTreeMap<SplitId, SplitQueue<K, T>>,
     heads: Heads<K>,
+    /// Events with a greater key are held back: see [`Merge::set_horizon`].
     horizon: Option<K>,
-    /// The number of idle waits with events so far, not counting overlapping ones: a clock that stops while
-    /// all splits are idle.
+    /// The number of idle waits with events so far, not counting overlapping ones. It is the clock by which a
+    /// split counts as idle. Unlike real time it stops while all splits are idle, so a pause of the whole
+    /// source makes none of them idle.
     waits: u64,
-    /// The end of the last of them.
+    /// The end of the last of those waits.
     wait_end_us: u64,
 }
 
-/// Indexes of the splits by their [`Head`].
+/// Indexes of the splits by their [`Head`], so that no step of the merge has to visit all splits.
 #[derive(Debug)]
 struct Heads<K> {
+    /// The ready splits by the key of their first record. `None` sorts first, so a record that is no event
+    /// passes before any event.
     by_key: BTreeSet<(Option<K>, SplitId)>,
+    /// The same splits by the time at which that record was seen.
     by_seen_us: BTreeSet<(u64, SplitId)>,
+    /// The splits that have to be read further.
     unread: BTreeSet<SplitId>,
+    /// The splits that are at their end, by the idle wait in which their last event passed.
     idle: BTreeSet<(u64, SplitId)>,
 }
 
@@ -81,8 +99,12 @@ impl<K: Ord> Heads<K> {
                 self.by_key.insert((key, id));
                 self.by_seen_us.insert((seen_us, id));
             }
-            Head::Unread => _ = self.unread.insert(id),
-            Head::Idle { since_wait } => _ = self.idle.insert((since_wait, id)),
+            Head::Unread => {
+                self.unread.insert(id);
+            }
+            Head::Idle { since_wait } => {
+                self.idle.insert((since_wait, id));
+            }
             Head::Finished => {}
         }
     }
@@ -93,8 +115,12 @@ impl<K: Ord> Heads<K> {
                 self.by_key.remove(&(key, id));
                 self.by_seen_us.remove(&(seen_us, id));
             }
-            Head::Unread => _ = self.unread.remove(&id),
-            Head::Idle { since_wait } => _ = self.idle.remove(&(since_wait, id)),
+            Head::Unread => {
+                self.unread.remove(&id);
+            }
+            Head::Idle { since_wait } => {
+                self.idle.remove(&(since_wait, id));
+            }
             Head::Finished => {}
         }
     }
@@ -138,45 +164,64 @@ impl<K: Ord + Clone, T> Merge<K, T> {
         }
     }
 
-    /// Holds back the events after a key: the first one of the splits that cannot be opened yet.
+    /// Holds back the events after a key. The caller passes the first key of the splits that it cannot open
+    /// yet, so that no event overtakes theirs.
     pub fn set_horizon(&mut self, horizon: Option<K>) {
         self.horizon = horizon;
     }
 
     /// Whether all events up to the horizon have passed, and a later one waits.
     pub fn is_at_horizon(&self) -> bool {
-        self.horizon.is_some()
-            && self.heads.unread.is_empty()
-            && self.heads.by_key.first().is_some_and(|(key, _)| *key > self.horizon)
+        if self.horizon.is_none() || !self.heads.unread.is_empty() {
+            return false;
+        }
+        self.heads.by_key.first().is_some_and(|(least_key, _)| *least_key > self.horizon)
     }
 
-    /// The next record, unless it has to wait. `as_of_us` is the time at which the splits were last found
-    /// [`Tail::AtEnd`].
+    /// Removes the next record and returns it with its split, unless it has to wait.
+    ///
+    /// `as_of_us` is the time at which the splits were last found [`Tail::AtEnd`]. The present time would not
+    /// do: a split may have got an earlier event since it was last checked.
     pub fn pop(&mut self, as_of_us: u64) -> Option<(SplitId, T)> {
-        let (is_event, id) = self.heads.by_key.first().map(|(key, id)| (key.is_some(), *id))?;
+        let (key, id) = self.heads.by_key.first()?;
+        let is_event = key.is_some();
+        let id = *id;
+
+        // Only events wait.
         if is_event && self.deadline_us()? > as_of_us {
             return None;
         }
+
         let waits = self.waits;
-        let held = self.change(id, |split| split.pop(waits))??;
+        let held = self.change(id, |split| split.pop(waits)).flatten()?;
+
+        // An event that was seen after the last counted wait had ended begins the next one.
         if is_event && held.seen_us >= self.wait_end_us {
-            (self.waits, self.wait_end_us) = (waits + 1, held.seen_us + self.idle_wait_us);
+            self.waits += 1;
+            self.wait_end_us = held.seen_us + self.idle_wait_us;
         }
         Some((id, held.record))
     }
 
-    /// The time from which the next event may pass; none if there is none, or it waits for a
+    /// The time from which the next event may pass. Returns `None` if there is no event, or if it waits for a
     /// [wanted](Self::wanted) split or for the horizon.
-    ///
-    /// The head that has waited longest decides. Otherwise a steady flow of older events would starve it.
     pub fn deadline_us(&self) -> Option<u64> {
-        if self.is_at_horizon() || (!self.heads.unread.is_empty() && !Mutant::OvertakesUnreadSplit.is_on()) {
+        if self.is_at_horizon() {
             return None;
         }
-        let (seen_us, _) = self.heads.by_seen_us.first()?;
+        if !self.heads.unread.is_empty() && !Mutant::OvertakesUnreadSplit.is_on() {
+            return None;
+        }
+
+        // The wait runs for the head that was seen first, not for the one with the least key. Otherwise a
+        // steady flow of events with older times would starve it.
+        let (first_seen_us, _) = self.heads.by_seen_us.first()?;
+
+        // The merge waits if any split at its end has had an event recently. It is enough to check the most
+        // recent one.
         let must_wait = self.idle_wait_us > 0
             && self.heads.idle.last().is_some_and(|(since_wait, _)| self.waits - since_wait < MAX_IDLE_WAITS);
-        Some(if must_wait { seen_us + self.idle_wait_us } else { 0 })
+        Some(if must_wait { first_seen_us + self.idle_wait_us } else { 0 })
     }
 
     /// The splits that must be read before another event can pass.
@@ -199,7 +244,8 @@ impl<K: Ord + Clone, T> Merge<K, T> {
         self.splits.get(&id).map_or(0, SplitQueue::bytes)
     }
 
-    /// Changes a split, and keeps the indexes up to date.
+    /// Applies `change` to a split, and keeps the indexes up to date. Returns `None` if the split is not
+    /// open.
     fn change<R>(&mut self, id: SplitId, change: impl FnOnce(&mut SplitQueue<K, T>) -> R) -> Option<R> {
         let split = self.splits.get_mut(&id)?;
         self.heads.remove(id, split.head());

@@ -1,36 +1,45 @@
-//! The queue of one split in a merge, and the detection of outliers.
+//! The queue of one *split*, an ordered sequence of a source's records, in a merge by event time.
+//!
+//! The merge repeatedly takes the least of the splits' first records. This queue tells it the key by which
+//! its first record competes. That is usually the record's own key, but not for an *outlier*: an event that
+//! is later than all that closely follow it, as after a wrong clock. With a time one day ahead, it would hold
+//! back its whole split until all others had reached that day. So an outlier takes the key of the next event.
 
 use std::collections::VecDeque;
 
 use super::{Held, Tail};
 
-/// An event is an *outlier* if it is later than all events in so many bytes after it.
+/// An event is an outlier if it is later than all events in this many bytes after it.
 pub(super) const LOOKAHEAD_BYTES: usize = 32 << 10;
 
 /// The state of a split's next record.
 pub(super) enum Head<K> {
-    /// The record is queued, and is merged by this key.
+    /// The record is queued, and is merged by this key. `seen_us` is its [`Held::seen_us`].
     Ready { key: Option<K>, seen_us: u64 },
-    /// The record, or its lookahead, has yet to be read.
+    /// The record has yet to be read, or the records after it that tell whether it is an outlier.
     Unread,
-    /// There has been no event since this idle wait of the merge.
+    /// The split is at its end, but may get more records. `since_wait` is its [`SplitQueue::last_wait`].
     Idle { since_wait: u64 },
-    /// There will be none.
+    /// The split has no more records, and gets none.
     Finished,
 }
 
+/// The records of one split that were read and have not left the merge yet.
 #[derive(Debug)]
 pub(super) struct SplitQueue<K, T> {
     records: VecDeque<Held<K, T>>,
+    /// The memory that the records take.
     bytes: usize,
     pub(super) tail: Tail,
-    /// The greatest key by which an event has passed.
+    /// The greatest key by which an event of this split has left the merge.
     frontier: Option<K>,
-    /// The idle wait of the merge in which the last event passed.
+    /// The merge's count of idle waits when the last event left, or when the split was opened. The merge
+    /// stops waiting for a split that falls too far behind that count.
     last_wait: u64,
 }
 
 impl<K: Ord + Clone, T> SplitQueue<K, T> {
+    /// An empty queue. `wait` is the merge's present count of idle waits.
     pub(super) fn new(wait: u64) -> Self {
         SplitQueue { records: VecDeque::new(), bytes: 0, tail: Tail::Behind, frontier: None, last_wait: wait }
     }
@@ -39,49 +48,74 @@ impl<K: Ord + Clone, T> SplitQueue<K, T> {
         self.bytes
     }
 
+    /// Appends records. More may follow them, until the caller sets another tail.
     pub(super) fn extend(&mut self, records: impl IntoIterator<Item = Held<K, T>>) {
-        self.records.extend(records.into_iter().inspect(|held| self.bytes += held.bytes));
+        for held in records {
+            self.bytes += held.bytes;
+            self.records.push_back(held);
+        }
         self.tail = Tail::Behind;
     }
 
+    /// Removes the first record. `wait` is the merge's present count of idle waits.
     pub(super) fn pop(&mut self, wait: u64) -> Option<Held<K, T>> {
-        if let Head::Ready { key: key @ Some(_), .. } = self.head() {
-            (self.frontier, self.last_wait) = (key.max(self.frontier.take()), wait);
+        if let Head::Ready { key: Some(key), .. } = self.head() {
+            self.frontier = Some(key).max(self.frontier.take());
+            self.last_wait = wait;
         }
-        self.records.pop_front().inspect(|held| self.bytes -= held.bytes)
+
+        let held = self.records.pop_front()?;
+        self.bytes -= held.bytes;
+        Some(held)
     }
 
     pub(super) fn head(&self) -> Head<K> {
-        match (self.records.front(), self.tail) {
-            (Some(&Held { key: None, seen_us, .. }), _) => Head::Ready { key: None, seen_us },
-            (Some(&Held { key: Some(ref own), seen_us, .. }), _) => self
-                .merge_key(own)
-                .map_or(Head::Unread, |key| Head::Ready { key: Some(key.clone()), seen_us }),
-            (None, Tail::Behind | Tail::Continued) => Head::Unread,
-            (None, Tail::AtEnd) => Head::Idle { since_wait: self.last_wait },
-            (None, Tail::Finished) => Head::Finished,
+        let Some(first) = self.records.front() else {
+            return match self.tail {
+                Tail::Behind | Tail::Continued => Head::Unread,
+                Tail::AtEnd => Head::Idle { since_wait: self.last_wait },
+                Tail::Finished => Head::Finished,
+            };
+        };
+
+        // A record that is no event has no key, and needs no lookahead.
+        let seen_us = first.seen_us;
+        let Some(own) = &first.key else { return Head::Ready { key: None, seen_us } };
+        match self.merge_key(own) {
+            Some(key) => Head::Ready { key: Some(key.clone()), seen_us },
+            None => Head::Unread,
         }
     }
 
-    /// The key by which the first record is merged; none until enough is read to tell, so that it does not
-    /// depend on the chunks.
+    /// The key by which the first record, whose own key is `own`, is merged.
     ///
-    /// An outlier would hold back its split until all others had reached its time, so it takes the key of the
-    /// next event. Events behind the frontier do not count for that: they are repeats, or late anyway.
+    /// Returns `None` until enough is read to tell whether it is an outlier. So the result does not depend on
+    /// the chunks in which the records happen to arrive.
     fn merge_key<'a>(&'a self, own: &'a K) -> Option<&'a K> {
         let mut next = None;
         let mut bytes = 0;
         for later in self.records.range(1..) {
-            match &later.key {
-                Some(key) if key >= own => return Some(own),
-                key if next.is_none() && *key > self.frontier => next = key.as_ref(),
-                _ => {}
+            if let Some(key) = &later.key {
+                // An event that is at least as late shows that the first one is no outlier.
+                if key >= own {
+                    return Some(own);
+                }
+                // An event that is not beyond the frontier is a repeat, or late anyway, so its key is not
+                // taken.
+                if next.is_none() && later.key > self.frontier {
+                    next = Some(key);
+                }
             }
+
             bytes += later.bytes;
             if bytes >= LOOKAHEAD_BYTES {
                 break;
             }
         }
-        (bytes >= LOOKAHEAD_BYTES || self.tail != Tail::Behind).then(|| next.unwrap_or(own))
+
+        if bytes < LOOKAHEAD_BYTES && self.tail == Tail::Behind {
+            return None;
+        }
+        Some(next.unwrap_or(own))
     }
 }

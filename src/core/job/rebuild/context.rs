@@ -1,5 +1,13 @@
-//! The window states of sections, whose rows are in all partitions. Each event is in the rows that are
-//! pulled, in the journal, or in both; or it arrives after the swap, and is in neither.
+//! Collects the events for a rebuild of the window states of *sections*: the windows that a map keeps for
+//! other entities than its own, such as the merchant of a card payment.
+//!
+//! The rows with events for such a window state are spread over all partitions, and each partition delivers
+//! them from its outbox, asynchronously. The caller has already opened a *journal* at the window states'
+//! primaries, which records every event that is delivered from then on. This module then pulls the events
+//! from the rows of all partitions.
+//!
+//! So each event is in the pulled rows, in the journal, or in both, where it is recognized and counted once.
+//! Or it is delivered after the rebuilt state was swapped in, and is in neither (protocol rule 91).
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{JobPart, RebuildScope};
@@ -18,8 +26,8 @@ use crate::{
     partition::Barrier,
 };
 
-/// Pulls the events of all partitions, and waits until they are delivered: one that arrived after the swap
-/// would count twice.
+/// Pulls the events for the window states in `targets` from all partitions into `streams`. Returns the counts
+/// of the rows in each partition.
 pub(super) async fn collect(
     pass: &Pass,
     targets: &[Target<'_>],
@@ -28,13 +36,18 @@ pub(super) async fn collect(
 ) -> Result<Vec<JobPart>> {
     let targets = targets.iter().map(|target| target.partition).collect();
     let wanted = &Wanted::Sent { scope: scope.clone(), targets, level: pass.map()?.map.level() };
+
     let mut parts = Vec::new();
     for source in (0..pass.partition_count).map(PartitionId) {
-        parts.push(pull(pass, source, wanted, pass.time().await?, streams).await?);
+        let now = pass.time().await?;
+        parts.push(pull(pass, source, wanted, now, streams).await?);
         check_unexpired(pass, source).await?;
+
+        // A pulled event may still be in that partition's outbox. If it were delivered after the swap, it
+        // would count twice.
         if !Mutant::RebuildOvertakesDeliveries.is_on() {
-            barrier(pass, source, Barrier::Delivered(barrier(pass, source, Barrier::Committed).await?))
-                .await?;
+            let committed = barrier(pass, source, Barrier::Committed).await?;
+            barrier(pass, source, Barrier::Delivered(committed)).await?;
         }
     }
     Ok(parts)

@@ -1,4 +1,19 @@
-//! Rebuilds live window states from rows, while writes go on (protocol rules 36 and 91).
+//! Rebuilds live window states from the stored rows, while writes go on (protocol rules 36 and 91).
+//!
+//! A *window state* is the summary of an entity's events from which its rolling features are read. A rebuild
+//! replaces it by one that is folded from the rows. Events keep arriving meanwhile, and none may be lost or
+//! counted twice:
+//!
+//! 1. The primary that holds the window states opens a *journal*, which records their new events.
+//! 2. The job reads the events of the rows, and groups them into one *stream* for each window state.
+//!    [`rolling`] does that for the map's own entity, and [`context`] for *sections*, the windows of other
+//!    entities.
+//! 3. [`swap`] folds each stream, adds the journalled events that it lacks, and has the primary swap the
+//!    result in.
+//!
+//! If the streams exceed the memory budget, these steps are repeated for one range of entities after the
+//! other. A backfill uses the same steps for the series that were added, and a verification uses the first
+//! two.
 
 mod context;
 mod rolling;
@@ -18,17 +33,26 @@ use super::{
 };
 use crate::partition::{Barrier, JobWork, Mark, Rebuild, WorkReply};
 
-/// Runs either stage of a rebuild.
+/// Runs either stage of a rebuild job in the `open` partitions, those that have not finished it.
 pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let JobTask::Rebuild { scope, .. } = &pass.job.task else {
         return Err(Error::internal("the job is no rebuild"));
     };
+
+    // One stage rebuilds the map's own entity, whose window states go by the map's id, and the other one the
+    // sections.
     let mut scope = scope.clone();
-    let is_rolling = pass.job.stage == JobStage::RebuildRolling;
-    scope.ids.retain(|id| (*id == pass.job.map) == is_rolling);
-    match replace_states(pass, open, Rebuild::new(scope, false, pass.budget), |part| pass.host.report(part))
-        .await
-    {
+    if pass.job.stage == JobStage::RebuildRolling {
+        scope.ids.retain(|id| *id == pass.job.map);
+    } else {
+        scope.ids.retain(|id| *id != pass.job.map);
+    }
+
+    let is_backfill = false;
+    let rebuild = Rebuild::new(scope, is_backfill, pass.budget);
+    match replace_states(pass, open, rebuild, |part| pass.host.report(part)).await {
+        // Rows have expired whose events the windows still count. That fails the job, and does not just pause
+        // it.
         Err(expired) if expired.class == Class::Invalid => {
             pass.host.report(JobPart { failure: Some(expired.to_string()), ..JobPart::new(open[0]) });
             Ok(())
@@ -37,66 +61,87 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     }
 }
 
-/// Rebuilds the own entity in one partition, or sections in several, with new journals for each range of
-/// entities that fits the memory budget. A partition that has moved, or whose journal has overflowed, does
-/// not hold up the others. A backfill without added series reports nothing.
+/// Replaces the window states of the map's own entity in one partition, or those of sections in several.
+///
+/// `report` is called for each partition that is finished. It is never called for a backfill that has no
+/// added series.
+///
+/// # Errors
+/// A partition that has moved, or whose journal has overflowed, does not hold up the others. Its error is
+/// returned when they are finished.
 pub(super) async fn replace_states(
     pass: &Pass,
     open: &[PartitionId],
     rebuild: Rebuild,
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
-    let mut targets = Vec::from_iter(pass.await_writes(open).await?.into_iter().map(|(target, _)| target));
+    let mut targets: Vec<_> = pass.await_writes(open).await?.into_iter().map(|(target, _)| target).collect();
     let mut streams = Streams::new(ALL_HASHES, pass.budget, Order::EventTime);
     let mut outcome = Ok(());
+
+    // Each iteration takes one range of entities that fits the memory budget, with new journals.
     while !targets.is_empty() {
-        let Some(CollectedRange { journals, parts, streams: mut by_target }) =
+        let Some(CollectedRange { journals, parts, streams: mut by_partition }) =
             collect_range(pass, &targets, &rebuild, &mut streams).await?
         else {
             return Ok(());
         };
+
+        // The refused rows may be in a partition of another node, so the failure is reported for one of this
+        // pass.
         if let Some(failed) = parts.iter().find_map(|part| failure_for_refusals(pass, part)) {
             report(JobPart { partition: open[0], ..failed });
             return Ok(());
         }
-        let has_next = streams.begin_next_pass();
+
+        // A target stays in the list only if it has succeeded and another range follows.
+        let has_next_range = streams.begin_next_pass();
         for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
-            let at = target.partition;
-            match swap::fold_and_swap(&target, &journal, by_target.remove(&at).unwrap_or_default()).await {
-                Ok(()) if has_next => targets.push(target),
-                Ok(()) => parts.iter().filter(|part| part.partition == at).cloned().for_each(&mut report),
+            let partition = target.partition;
+            let own_streams = by_partition.remove(&partition).unwrap_or_default();
+            match swap::fold_and_swap(&target, &journal, own_streams).await {
+                Ok(()) if has_next_range => targets.push(target),
+                Ok(()) => {
+                    for part in parts.iter().filter(|part| part.partition == partition) {
+                        report(part.clone());
+                    }
+                }
                 Err(error) => outcome = Err(error),
             }
         }
     }
-    outcome.inspect_err(|error| {
-        pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"))
-    })
+
+    if let Err(error) = &outcome {
+        pass.host.warn(&format!("failed to rebuild some partitions; starting them over: {error}"));
+    }
+    outcome
 }
 
 /// The events of one range of entities, and the journals of the events that have followed.
 pub(super) struct CollectedRange {
-    /// One for each target.
+    /// The handle of each target's journal. The primary keeps a journal only as long as its handle lives.
     pub(super) journals: Vec<Arc<Rebuild>>,
     /// The counts of the rows in each partition that was read.
     pub(super) parts: Vec<JobPart>,
-    /// By the partition of their window states.
+    /// The streams, by the partition that holds their window states.
     pub(super) streams: BTreeMap<PartitionId, BTreeMap<StreamId, Stream>>,
 }
 
-/// Opens new journals, and then reads the events of as many entities as fit into `streams`. None if there is
-/// nothing to rebuild.
+/// Opens new journals, and then reads the events of as many entities as fit into `streams`. Returns `None` if
+/// there is nothing to rebuild.
 pub(super) async fn collect_range(
     pass: &Pass,
     targets: &[Target<'_>],
     rebuild: &Rebuild,
     streams: &mut Streams,
 ) -> Result<Option<CollectedRange>> {
+    // The journals come first, so that every event that the rows do not show yet is journalled.
     let mut journals = Vec::new();
     let mut opened = Vec::new();
     for target in targets {
         let journal = Arc::new(rebuild.clone());
         let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
+        // A backfill without added series gets another reply.
         let WorkReply::Reached(mark) = reply else { return Ok(None) };
         if !rebuild.is_backfill {
             keep_live_states(target, rebuild, streams).await?;
@@ -105,6 +150,7 @@ pub(super) async fn collect_range(
         opened.push(mark);
     }
 
+    // The map's own entity is rebuilt one partition at a time, so it has a single target.
     let is_own_entity = rebuild.scope.ids == [pass.job.map];
     let parts = if is_own_entity {
         vec![rolling::collect(&targets[0], opened[0], &rebuild.scope, streams).await?]
@@ -114,17 +160,22 @@ pub(super) async fn collect_range(
 
     let mut by_partition = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (id, stream) in streams.drain() {
-        let home =
-            if is_own_entity { targets[0].partition } else { partition_of(&id.1, pass.partition_count) };
-        by_partition.entry(home).or_default().insert(id, stream);
+        let StreamId(_, entity) = &id;
+        let partition =
+            if is_own_entity { targets[0].partition } else { partition_of(entity, pass.partition_count) };
+        by_partition.entry(partition).or_default().insert(id, stream);
     }
     Ok(Some(CollectedRange { journals, parts, streams: by_partition }))
 }
 
-/// Gives each live window state a stream, so that it goes if no row has an event for it.
+/// Opens a stream for each live window state in the scope. If no row has an event for the entity, its stream
+/// stays empty, and the swap then drops the state.
 async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut Streams) -> Result<()> {
+    let ids: Vec<_> =
+        target.map.plans().map(|(id, _)| id).filter(|id| rebuild.scope.ids.contains(id)).collect();
+
     let mut slice = TimeSlice::default();
-    for (id, _) in Vec::from_iter(target.map.plans().filter(|(id, _)| rebuild.scope.ids.contains(id))) {
+    for id in ids {
         for state in target.records(id.window_states())? {
             if rebuild.scope.contains(id, state.key()) {
                 streams.keep(&StreamId(id, Key::from_packed(state.key())?));
@@ -135,7 +186,10 @@ async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut 
     Ok(())
 }
 
-/// Fails as `invalid` if the rows that were read from a partition may lack events, unless the job is forced.
+/// Fails as `invalid` if rows have expired in a partition whose events the rebuilt windows would still count.
+/// A forced rebuild and the other kinds of jobs skip this check.
+///
+/// Call it after reading the partition's rows, so that it covers those that have expired meanwhile.
 async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
     if let JobTask::Rebuild { scope, force: false, .. } = &pass.job.task {
         for id in &scope.ids {
@@ -145,14 +199,19 @@ async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
     Ok(())
 }
 
-/// The report that ends a rebuild before it loses the events of refused rows; none if there are none, or it
-/// is forced.
+/// Returns the report that fails a rebuild if any row was refused, because the rebuilt states would lack its
+/// event. A forced rebuild and a backfill go on without such rows.
 fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
-    let fails = matches!(pass.job.task, JobTask::Rebuild { force: false, .. }) && part.tally.refused > 0;
+    let is_strict = matches!(pass.job.task, JobTask::Rebuild { force: false, .. });
+    if !is_strict || part.tally.refused == 0 {
+        return None;
+    }
+
     let failure = "some rows give no event: correct them, or rebuild without them with `--force`";
-    fails.then(|| JobPart { failure: Some(failure.to_owned()), ..part.clone() })
+    Some(JobPart { failure: Some(failure.to_owned()), ..part.clone() })
 }
 
+/// Waits for a barrier in any partition, also one whose primary is on another node.
 async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<Mark> {
     pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await?.into_mark()
 }

@@ -1,5 +1,10 @@
-//! The window states of a map's own entity. They share a log with their rows, so a barrier separates the rows
-//! from the journal.
+//! Collects the events for a rebuild of the window states of a map's own entity, such as the card of a
+//! payment.
+//!
+//! The caller has already opened a *journal*, in which the primary records the events that it appends from
+//! then on. The entity's rows and its window state are in the same partition, and so share one log. The
+//! position at which the journal was opened therefore divides the events exactly: those of the rows that were
+//! created up to there are collected here, and all later ones are in the journal (protocol rule 36).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,7 +30,8 @@ use crate::{
     store::Record,
 };
 
-/// Collects the events of the rows that were created before the journal was `opened`.
+/// Adds to `streams` the events of the rows that were created before the journal was `opened`. Returns the
+/// counts of those rows.
 pub(super) async fn collect(
     target: &Target<'_>,
     opened: Mark,
@@ -36,45 +42,63 @@ pub(super) async fn collect(
     let map = target.map.map.id;
     let mut part = JobPart::new(target.partition);
     let Some(plan) = &target.map.rolling else { return Ok(part) };
+
     let mut rows = target.rows()?;
     let outliers = outliers_since(target)?;
     rows.retain(|row| created(plan, row) <= opened.version.0 as i64);
     check_unexpired(pass, target.partition).await?;
+
     let now = pass.time().await?;
+    // For the column of each feature, the number of rows on which its `where` has failed.
     let mut failures = BTreeMap::new();
-    let mut slice = TimeSlice::default();
     let mut add_event = |record: &Record, steps: &StepBudget| -> Result<()> {
         let key = Key::from_packed(record.key())?;
         let row = RowRef::trusted(&plan.schema, record.value())?;
         let entity = entity_of(&key)?;
-        if scope.contains(map, entity.packed()) {
-            streams.keep(&StreamId(map, entity.clone()));
-            let time = event_time(plan, row, now)?;
-            let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
-            let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
-            let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, failed)?;
-            streams.add_event(&StreamEvent::of_rolling(map, key, rolling_arrival(plan, record)?, packed)?);
+        if !scope.contains(map, entity.packed()) {
+            return Ok(());
         }
+        streams.keep(&StreamId(map, entity.clone()));
+
+        let time = event_time(plan, row, now)?;
+        let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
+        let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
+        let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, failed)?;
+        let arrival = rolling_arrival(plan, record)?;
+        streams.add_event(&StreamEvent::of_rolling(map, key, arrival, packed)?);
         Ok(())
     };
+
+    let mut slice = TimeSlice::default();
     for row in &rows {
         let steps = StepBudget::for_row();
         part.count(row.key(), add_event(row, &steps));
         slice.spend(steps.spent()).await;
     }
-    // Each range of entities evaluates all rows, so only the last counts those on which a `where` fails.
+
+    // All rows are evaluated again for each range of entities, so only the last range reports the failures.
+    let is_last_range = streams.hashes().contains(&u64::MAX);
     for (column, count) in failures {
         let feature = &plan.schema.columns()[column].name;
-        if streams.hashes().contains(&u64::MAX) && pass.job.added_columns().contains(feature) {
+        if is_last_range && pass.job.added_columns().contains(feature) {
             pass.host.count_window_errors(feature, count);
         }
     }
     Ok(part)
 }
 
-/// The first unconfirmed time of each entity that has one. Only its live window state knows that (protocol
-/// rule 31).
+/// Returns the time from which an entity's events are outliers, by the packed key of each entity that has
+/// any.
+///
+/// An *outlier* is an event whose time is far ahead of the entity's others, and not yet confirmed by a later
+/// event. It may come from a wrong clock, so the window state keeps a fallback without it. The rows do not
+/// show which events are outliers: only the live window state knows (protocol rule 31).
 fn outliers_since(target: &Target<'_>) -> Result<HashMap<Vec<u8>, i64>> {
-    let since = |state: &Record| Some((state.key().to_vec(), WindowState(state.value()).outliers_since()?));
-    Ok(target.records(target.map.map.id.window_states())?.iter().filter_map(since).collect())
+    let mut outliers = HashMap::new();
+    for state in target.records(target.map.map.id.window_states())? {
+        if let Some(since) = WindowState(state.value()).outliers_since() {
+            outliers.insert(state.key().to_vec(), since);
+        }
+    }
+    Ok(outliers)
 }

@@ -1,4 +1,14 @@
-//! Selects the values of a replay that a row takes.
+//! Decides which values a stored row takes from a replay, and builds the amendment that stores them.
+//!
+//! A replay computes the features that old rows would have been served. A row has three kinds of them: the
+//! *rolling* features of the map's own entity, the *windows* of other entities, and *lookups*, which copy
+//! columns of another map's row. The last two are the *sections* of its context.
+//!
+//! With [`ReplayMode::Fill`], a row takes only what it lacks: features that were added after it, or its whole
+//! context if it was loaded as history and has the status `pending`. Values that were served stay, and so do
+//! the nulls of reads that were missed. With [`ReplayMode::Recompute`], all windows are replaced.
+//!
+//! [`Gaps`] makes that choice for one row. The replay asks it what to compute, and [`amend`] what to store.
 
 use std::ops::Range;
 
@@ -7,7 +17,7 @@ use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment, enrichment::ContextStatus},
 };
 use embergrid_definitions::{
-    enrich::{Enricher, Lookup, Progress, Section, SectionKind, Windows},
+    enrich::{Lookup, Progress, Section, SectionKind, Windows},
     expr::{Source, StepBudget},
 };
 use embergrid_types::{Error, Key, KeyRef, Result, SchemaId, Timestamp};
@@ -17,81 +27,101 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// The parts of its context that one row gets from a replay.
+/// The parts of one row that a replay computes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gaps<'a> {
     view: &'a MapView,
     mode: ReplayMode,
     pub(super) row: RowRef<'a>,
+    /// The status of the row's context, if it has one.
     status: Option<ContextStatus<'a>>,
-    /// It has the features that were added up to here.
+    /// The row has the features of sections that were added up to this schema version.
     filled: SchemaId,
 }
 
 impl<'a> Gaps<'a> {
-    /// None if the replay leaves the row as it is.
+    /// Returns the gaps of a row, or `None` if the replay leaves the row as it is.
     pub(super) fn of(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Option<Self>> {
         let gaps = Gaps::new(view, mode, record)?;
-        let is_behind = gaps.filled < view.map.enrichment.ready && gaps.sections().next().is_some();
-        Ok((mode == ReplayMode::Recompute
+        let predates_sections = gaps.filled < view.map.enrichment.ready && gaps.sections().next().is_some();
+        let takes_values = mode == ReplayMode::Recompute
             || gaps.is_pending()
-            || is_behind
-            || gaps.rolling().next().is_some())
-        .then_some(gaps))
+            || predates_sections
+            || gaps.rolling().next().is_some();
+        Ok(takes_values.then_some(gaps))
     }
 
     fn new(view: &'a MapView, mode: ReplayMode, record: &'a Record) -> Result<Self> {
-        let row = read(view, record.value())?;
+        let row = read_row(view, record.value())?;
         let enricher = view.enricher.as_deref();
         let status = enricher.and_then(|enricher| enricher.status(row));
         let filled = enricher.map(|enricher| enricher.progress_of(row).filled).unwrap_or_default();
         Ok(Gaps { view, mode, row, status, filled })
     }
 
+    /// Whether the row was loaded as history, and has no context yet.
     fn is_pending(self) -> bool {
         self.status == Some(ContextStatus::Pending)
     }
 
+    /// The map's sections, without the retired ones.
     fn sections(self) -> impl Iterator<Item = &'a Section> {
         self.view.enricher.iter().flat_map(|enricher| enricher.active())
     }
 
-    /// The rolling features that it takes.
+    /// The columns of the rolling features that the row takes.
     pub(super) fn rolling(self) -> impl Iterator<Item = usize> + 'a {
-        let is_missing =
-            move |at| self.view.added_features.contains(&at) && self.row.is_null(at) && self.row.lacks(at);
         self.view.rolling.iter().flat_map(move |plan| {
-            let wanted = plan
-                .columns_of(0..plan.layout.series())
-                .filter(move |at| self.mode == ReplayMode::Recompute || is_missing(*at));
-            wanted.filter(move |at| !plan.lacks_sources(self.row, *at))
+            plan.columns_of(0..plan.layout.series()).filter(move |&column| {
+                // If the row lacks a column that the feature aggregates, so do the rows before it. The replay
+                // would take their missing values for nulls.
+                let is_wanted = self.mode == ReplayMode::Recompute || self.awaits_backfill(column);
+                is_wanted && !plan.lacks_sources(self.row, column)
+            })
         })
     }
 
-    /// The sections of windows that it reads, each with the series that it takes.
+    /// Whether a column is an added rolling feature that is still missing in the row.
+    fn awaits_backfill(self, column: usize) -> bool {
+        self.view.added_features.contains(&column) && self.row.is_null(column) && self.row.lacks(column)
+    }
+
+    /// The sections of windows that the row reads. Each comes with the range of its *series*, the aggregated
+    /// values in the order in which they were added, that the row takes.
     pub(super) fn windows(self) -> impl Iterator<Item = (&'a Section, &'a Windows, Range<usize>)> {
         let takes_all = self.mode == ReplayMode::Recompute || Mutant::ReplayFillsMissed.is_on();
         let filled = if takes_all { SchemaId(0) } else { self.filled };
         self.sections().filter_map(move |section| {
             let windows = section.windows()?;
-            let series =
-                windows.plan.series_upto(filled)..windows.plan.series_upto(self.view.map.enrichment.ready);
-            // The predecessors of a row that lacks the entity lack it too, so their events are unknown.
-            let is_unknown =
-                section.lacks_key(self.row) || section.entity_columns().any(|at| self.row.lacks(at));
-            (!series.is_empty() && !is_unknown).then_some((section, windows, series))
+            let ready = self.view.map.enrichment.ready;
+            let series = windows.plan.series_upto(filled)..windows.plan.series_upto(ready);
+
+            // If the row lacks a column that names the entity, so do the rows before it. Their events are
+            // unknown, so a count of them would be wrong.
+            let lacks_entity =
+                section.lacks_key(self.row) || section.entity_columns().any(|column| self.row.lacks(column));
+            if series.is_empty() || lacks_entity {
+                return None;
+            }
+            Some((section, windows, series))
         })
     }
 
-    /// The static lookups of which it lacks columns. One that was missed stays so.
+    /// The lookups of which the row lacks columns. Only a *static* lookup is replayed: one whose present
+    /// values also hold for old rows.
     pub(super) fn lookups(self) -> impl Iterator<Item = (&'a Section, &'a Lookup)> {
         self.sections().filter_map(move |section| {
             let SectionKind::Lookup(lookup) = &section.kind else { return None };
-            let is_open = match self.row.value(lookup.found) {
+            let has_gaps = match self.row.value(lookup.found) {
+                // The lookup was read for this row, but may have gained columns since.
                 Scalar::Bool(_) => section.columns().any(|column| self.is_unfilled(column)),
+                // It was never read. If that is because the read was missed, it stays missed.
                 _ => lookup.level > self.filled && !self.has_missed(&section.name),
             };
-            (lookup.is_static && is_open && !section.lacks_key(self.row)).then_some((section, lookup))
+            if !lookup.is_static || !has_gaps || section.lacks_key(self.row) {
+                return None;
+            }
+            Some((section, lookup))
         })
     }
 
@@ -100,51 +130,67 @@ impl<'a> Gaps<'a> {
         self.row.is_null(column) && self.row.schema().columns()[column].since() > self.filled
     }
 
+    /// Whether the section of this name could not be read when the row was written.
     fn has_missed(self, section: &str) -> bool {
         self.status.is_some_and(|status| status.has_missed(section))
     }
 
-    /// The columns that it takes from the replay.
+    /// All columns that the row takes from the replay.
     fn columns(self) -> impl Iterator<Item = usize> + 'a {
         let is_recompute = self.mode == ReplayMode::Recompute;
         let windows = self.windows().flat_map(move |(_, windows, series)| {
-            // The values for the event of a label come with that label.
-            windows
-                .plan
-                .columns_of(series)
-                .filter(move |at| windows.on.is_some() || !windows.plan.lacks_sources(self.row, *at))
+            windows.plan.columns_of(series).filter(move |&column| {
+                // As for rolling features, the row must have the columns that the feature aggregates. Windows
+                // over a label are exempt, because their values arrive only with that label.
+                let has_inputs = windows.on.is_some() || !windows.plan.lacks_sources(self.row, column);
+                has_inputs && (is_recompute || self.row.is_null(column))
+            })
         });
+
+        // A lookup that was never read fills all its null columns, and any other only the added ones.
         let lookups = self.lookups().flat_map(move |(section, lookup)| {
             let is_unread = self.row.is_null(lookup.found);
-            section.columns().filter(move |at| self.is_unfilled(*at) || (is_unread && self.row.is_null(*at)))
+            section
+                .columns()
+                .filter(move |&column| self.is_unfilled(column) || (is_unread && self.row.is_null(column)))
         });
-        self.rolling()
-            .chain(windows.filter(move |column| is_recompute || self.row.is_null(*column)))
-            .chain(lookups)
+
+        self.rolling().chain(windows).chain(lookups)
     }
 
-    /// Its status afterwards. A recompute repairs missed windows, but no missed lookup.
+    /// The text of the row's context status after the replay, or `None` if the status stays as it is.
     fn next_status(self) -> Option<String> {
-        let is_replayed = self.mode == ReplayMode::Recompute || self.status.is_none();
-        if !(self.is_pending() || (is_replayed && self.sections().next().is_some())) {
+        // A row that was served its context, and only gains added features, keeps its status.
+        let replays_all = self.mode == ReplayMode::Recompute || self.status.is_none();
+        let changes_status = self.is_pending() || (replays_all && self.sections().next().is_some());
+        if !changes_status {
             return None;
         }
-        let lookups = self.view.map.enrichment.sections.iter().filter_map(|section| match section {
-            enrichment::Section::Lookup(lookup) => Some(lookup.name.as_str()),
-            enrichment::Section::Windows(_) => None,
-        });
-        let missed = lookups.filter(|name| self.has_missed(name)).collect::<Vec<_>>().join(",");
+
+        // A recompute repairs missed windows, but no missed lookup.
+        let mut missed_lookups = Vec::new();
+        for section in &self.view.map.enrichment.sections {
+            if let enrichment::Section::Lookup(lookup) = section
+                && self.has_missed(&lookup.name)
+            {
+                missed_lookups.push(lookup.name.as_str());
+            }
+        }
+
+        let missed = missed_lookups.join(",");
         let status = if missed.is_empty() { ContextStatus::Replayed } else { ContextStatus::Missed(&missed) };
         Some(status.text().into_owned())
     }
 }
 
-fn read<'a>(view: &'a MapView, row: &'a [u8]) -> Result<RowRef<'a>> {
-    RowRef::trusted(view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?, row)
+/// Reads a packed row by the map's schema.
+fn read_row<'a>(view: &'a MapView, packed: &'a [u8]) -> Result<RowRef<'a>> {
+    let schema = view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?;
+    RowRef::trusted(schema, packed)
 }
 
-/// A row with what it takes from the packed row `values`. Computed columns follow. A pending row is owed its
-/// scores from now on.
+/// Returns the amendment that fills the gaps of a row from `values`, a packed row with the results of the
+/// replay. Returns `None` if that changes nothing.
 pub(super) fn amend(
     view: &MapView,
     mode: ReplayMode,
@@ -152,68 +198,104 @@ pub(super) fn amend(
     values: &[u8],
 ) -> Result<Option<Amendment>> {
     let Some(gaps) = Gaps::of(view, mode, record)? else { return Ok(None) };
-    let values = read(view, values)?;
+    let values = read_row(view, values)?;
     let status = gaps.next_status();
     let mut editor = Editor::new(gaps.row.schema(), record.value())?;
-    // A recompute cannot improve on a value whose window reaches back to an expired row, so that value stays.
-    let is_kept = |at: usize| mode == ReplayMode::Recompute && values.lacks(at) && !gaps.row.lacks(at);
-    editor.copy(values, gaps.columns().filter(|at| !is_kept(*at)))?;
+
+    // The replay leaves a value missing if its window reaches back to an expired row. A recompute then keeps
+    // the stored value, on which it cannot improve.
+    let is_kept =
+        |column: usize| mode == ReplayMode::Recompute && values.lacks(column) && !gaps.row.lacks(column);
+    editor.copy(values, gaps.columns().filter(|column| !is_kept(*column)))?;
+
+    // A row from before the map had rolling features has no `__created` yet. It gets its present version.
     if let Some(plan) = &view.rolling {
         editor.set(plan.created, Scalar::I64(created(plan, record)))?;
     }
+
+    // Record how far the row is filled now, so that the next replay skips it.
     if let Some(enricher) = &view.enricher
         && let Some(context) = enricher.context
     {
         let progress = Progress { filled: view.map.enrichment.ready, ..enricher.progress_of(gaps.row) };
         editor.set(context.progress, progress.scalar())?;
-        status.iter().try_for_each(|status| editor.set(context.status, Scalar::Str(status)))?;
+        if let Some(status) = &status {
+            editor.set(context.status, Scalar::Str(status))?;
+        }
     }
     let filled = editor.finish()?;
+
+    // Computed columns and scores follow the new values. If a value that was copied from another row is
+    // replaced, all that quotes it goes too, because no erasure could find that any more.
     let mut incidents = Vec::new();
-    let mut after =
-        view.without_untraceable(gaps.row, with_features(view, record, &filled, mode, &mut incidents)?)?;
+    let after = with_features(view, record, &filled, mode, &mut incidents)?;
+    let mut after = view.without_untraceable(gaps.row, after)?;
+
+    // A row of history can be scored now that it has its context. It is marked as unscored, and loses any
+    // refusals, so that the primary requests its scores.
     if gaps.is_pending() && !view.bindings.is_empty() {
-        let lineage = after.lineage().filter(|from| !from.is_refused()).collect();
-        let owed = Record::new(&Parts { unscored: true, lineage, ..after.parts() });
-        after = owed;
+        let lineage = after.lineage().filter(|lineage| !lineage.is_refused()).collect();
+        let unscored = Record::new(&Parts { unscored: true, lineage, ..after.parts() });
+        after = unscored;
     }
     Ok(Amendment { incidents, ..Amendment::new(record, after) }.if_effective())
 }
 
-/// A row that fails now keeps its marks, so the next job reports it.
+/// A row that has changed since the replay read it still takes the computed values, if it is the same event.
+/// A row on which that fails keeps its gaps, so the next job reports it.
 impl Rebase for ReplayMode {
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
-        let values =
-            is_same_event(map, &stale.before, latest).ok()?.then(|| without_erased(map, stale, latest))?;
-        amend(map, *self, latest, &values.ok()?).ok()?
+        if !is_same_event(map, &stale.before, latest).ok()? {
+            return None;
+        }
+        let values = without_erased(map, stale, latest).ok()?;
+        amend(map, *self, latest, &values).ok().flatten()
     }
 }
 
-/// The values of an amendment, without those that it has only kept of its row and that were erased since
-/// (protocol rule 95).
+/// Returns the amended row of `stale`, without the values that an erasure has cleared in the `latest` row
+/// meanwhile (protocol rule 95).
+///
+/// An amended row also has the old values that the replay did not change. If it were applied as it is, it
+/// could write an erased one back.
 fn without_erased(view: &MapView, stale: &Amendment, latest: &Record) -> Result<Vec<u8>> {
-    let before = read(view, stale.before.value())?;
-    let after = read(view, stale.after.value())?;
-    let latest = read(view, latest.value())?;
-    let is_erased = |at: &usize| latest.is_null(*at) && !before.is_null(*at) && !before.differs(&after, *at);
+    let before = read_row(view, stale.before.value())?;
+    let after = read_row(view, stale.after.value())?;
+    let latest = read_row(view, latest.value())?;
+    let is_erased = |&column: &usize| {
+        let was_cleared = latest.is_null(column) && !before.is_null(column);
+        was_cleared && !before.differs(&after, column)
+    };
+
     let mut editor = Editor::new(after.schema(), after.bytes())?;
     editor.unset(view.plans().flat_map(|(_, plan)| plan.columns()).filter(is_erased))?;
     editor.finish()
 }
 
-/// Whether values that were computed for `before` hold for `latest`: it is the same event, with the same
-/// entities and keys.
+/// Whether values that were computed for `before` hold for `latest`. They do not if the row was removed and
+/// written again, or if a correction has changed one of its entities or the key of a lookup.
 fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<bool> {
-    if view.rolling.as_ref().is_some_and(|plan| created(plan, before) != created(plan, latest)) {
+    if let Some(plan) = &view.rolling
+        && created(plan, before) != created(plan, latest)
+    {
         return Ok(false);
     }
-    let keys = |record: &Record| -> Result<Vec<Option<Key>>> {
-        let steps = StepBudget::for_row();
-        let source = Source::row(read(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
-        let sections = view.enricher.as_deref().into_iter().flat_map(Enricher::active);
-        let is_replayed =
-            |section: &&Section| !matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
-        sections.filter(is_replayed).map(|section| section.key(&source)).collect()
-    };
-    Ok(keys(before)? == keys(latest)?)
+    Ok(section_keys(view, before)? == section_keys(view, latest)?)
+}
+
+/// The keys under which a row reads the sections that a replay computes: the windows and the static lookups.
+fn section_keys(view: &MapView, record: &Record) -> Result<Vec<Option<Key>>> {
+    let steps = StepBudget::for_row();
+    let source = Source::row(read_row(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
+
+    let mut keys = Vec::new();
+    for section in view.enricher.iter().flat_map(|enricher| enricher.active()) {
+        if let SectionKind::Lookup(lookup) = &section.kind
+            && !lookup.is_static
+        {
+            continue;
+        }
+        keys.push(section.key(&source)?);
+    }
+    Ok(keys)
 }

@@ -1,4 +1,12 @@
-//! The events of stored rows, and the pages in which a job pulls them from other partitions.
+//! Derives events from stored rows, and transfers them to the job that needs them.
+//!
+//! An *event* is what a row contributes to a *window state*, the summary of an entity's events: its creation,
+//! or a change of one of its labels. Events are not stored as such. So a job that computes window states,
+//! such as a replay or a rebuild, evaluates them again from the rows.
+//!
+//! The rows for the map's own entity are in one partition. Those for a *section*, the windows of another
+//! entity, may be in any. The job therefore [`pull`]s them from every partition, one page at a time. The
+//! partition's primary evaluates the [`EventQuery`], and keeps no state between two pages.
 
 use std::{
     collections::BTreeSet,
@@ -23,15 +31,23 @@ use crate::{
     store::Record,
 };
 
-/// The most rows of a page, and the bytes and the steps of expressions at which it is full.
+/// The most rows that are read for one page.
 const PAGE_ROWS: usize = 16_384;
+/// The bytes of events at which a page is full.
 const PAGE_BYTES: usize = 1 << 20;
+/// The steps of expressions at which a page is full: about 16 ms.
 const PAGE_STEPS: u64 = 16 * TURN_STEPS;
 
-/// The event time of a stored row. A row that is older than `[rolling]` was never checked, and is no event if
-/// its time is invalid.
+/// Returns the event time of a stored row.
+///
+/// # Errors
+/// `invalid` if the time is invalid or in the future. A row that was written before the map had `[rolling]`
+/// was never checked for that, and then counts as no event.
 pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
     let stated = plan.stated_time(row);
+
+    // With `future = "now"`, a live write in the future would count at the present time instead. A stored row
+    // cannot, so it is refused then too.
     if plan.event_time(stated, now)? != stated {
         let column = &plan.schema.columns()[plan.time].name;
         return Err(Error::invalid(format!("`{column}` is {stated}, in the future")));
@@ -39,14 +55,21 @@ pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -
     Ok(stated)
 }
 
-/// The arrival of a stored row among the events of the map's own entity. The rows from before `[rolling]`
-/// were written in no meaningful order, so they share the first place, and follow each other by event time.
+/// Returns the place of a stored row in the order in which the events of the map's own entity have arrived:
+/// the seq of its first write.
+///
+/// The rows from before the map had `[rolling]` were written in no meaningful order. They share the first
+/// place, and so follow each other by event time.
 pub(in crate::job) fn rolling_arrival(plan: &Plan, record: &Record) -> Result<i64> {
     let row = RowRef::trusted(&plan.schema, record.value())?;
     Ok(if row.is_null(plan.admitted) { i64::MIN } else { created(plan, record) })
 }
 
-/// The events of a stored row for the series in `added`: its creation, and the changes of its labels.
+/// Returns the events of a stored row for the map's sections: its creation, and the changes of its labels.
+///
+/// The events cover only the *series*, the aggregated values, that were added after the schema version
+/// `added.start` and up to `added.end`. `failed` is called with the column of each feature whose `where`
+/// fails on the row.
 pub(in crate::job) fn section_events(
     view: &MapView,
     (key, row): (&Key, RowRef<'_>),
@@ -55,11 +78,12 @@ pub(in crate::job) fn section_events(
     now: Timestamp,
     failed: &mut dyn FnMut(usize),
 ) -> Result<Vec<SectionEvent>> {
-    let Some((enricher, plan)) = view.enricher.as_ref().zip(view.rolling.as_ref()) else {
-        return Ok(Vec::new());
-    };
+    let Some(enricher) = &view.enricher else { return Ok(Vec::new()) };
+    let Some(plan) = &view.rolling else { return Ok(Vec::new()) };
+
     let source = Source::row(row, key.payload(), steps);
-    let mut events = enricher.events(&source, added.clone(), event_time(plan, row, now)?, failed)?;
+    let time = event_time(plan, row, now)?;
+    let mut events = enricher.events(&source, added.clone(), time, failed)?;
     events.extend(enricher.label_events((key, row), added, steps, failed)?);
     Ok(events)
 }
@@ -67,17 +91,20 @@ pub(in crate::job) fn section_events(
 /// An event of a stored row, for one window state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::job) struct StreamEvent {
+    /// The window state that the event is for.
     pub(super) stream: StreamId,
+    /// Whether it is a change of a label, and not the creation of the row.
     pub(super) is_label: bool,
-    /// Its place in the [order of knowledge](super::streams::Order::Knowledge).
+    /// Its place in the [order in which the grid came to know the events](super::streams::Order::Knowledge).
     pub(super) arrival: i64,
     /// The key of its row.
     pub(super) key: Key,
+    /// The packed [`Event`].
     pub(super) packed: Vec<u8>,
 }
 
 impl StreamEvent {
-    /// One of the [`section_events`] of a row.
+    /// Wraps one of the [`section_events`] of a row.
     pub(super) fn of_section(
         view: &MapView,
         (key, row): (&Key, RowRef<'_>),
@@ -96,7 +123,7 @@ impl StreamEvent {
         })
     }
 
-    /// The event for the map's own entity.
+    /// Wraps the packed event of the row with this key for the map's own entity.
     pub(in crate::job) fn of_rolling(map: MapId, key: Key, arrival: i64, packed: Vec<u8>) -> Result<Self> {
         Ok(StreamEvent { stream: StreamId(map, entity_of(&key)?), is_label: false, arrival, key, packed })
     }
@@ -105,38 +132,44 @@ impl StreamEvent {
 /// Selects events by their series and their window states.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::job) enum Wanted {
-    /// For a replay: the series that were added up to here.
+    /// For a replay: the events for all window states, with the series that were added up to this schema
+    /// version.
     Ready(SchemaId),
-    /// For a rebuild: the series that each row has sent to some window states of some partitions. A seed may
-    /// yet send the others.
+    /// For a rebuild: the events for the window states in `scope` that the partitions `targets` hold.
+    ///
+    /// Each row gives only the series that it has sent already. A backfill may yet send the others, which
+    /// would then count twice. `level` is the version of the map's definition that the job has.
     Sent { scope: RebuildScope, targets: BTreeSet<PartitionId>, level: SchemaId },
 }
 
-/// The events that one pass of a job needs.
+/// A request for one page of the events of a partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EventQuery {
     /// The map.
     pub map: MapId,
     wanted: Wanted,
-    /// The hashes of the streams.
+    /// The range of the hashes of the window states that the job has memory for.
     hashes: RangeInclusive<u64>,
+    /// Cluster time at the job, which decides whether a row is in the future.
     now: Timestamp,
-    /// The last key of the page before.
+    /// The last key of the previous page; `None` for the first page.
     after: Option<Key>,
 }
 
-/// Some events of one partition.
+/// The answer to an [`EventQuery`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct EventPage {
     events: Vec<StreamEvent>,
-    /// The key after which the next page begins; none after the last page.
+    /// The key after which the next page begins; `None` in the last page.
     last_key: Option<Key>,
-    /// Its rows. One on which an expression fails is refused, and is no event.
+    /// The counts of the rows that were read. A row on which an expression fails is refused, and gives no
+    /// event.
     tally: JobTally,
+    /// The error of the first refused row.
     refusal: Option<String>,
 }
 
-/// Adds the events of a partition to the streams, and counts its rows. The query may narrow with each page.
+/// Adds the `wanted` events of a partition to `streams`, and returns the counts of its rows.
 pub(in crate::job) async fn pull(
     pass: &Pass,
     source: PartitionId,
@@ -148,17 +181,27 @@ pub(in crate::job) async fn pull(
     let mut after = None;
     loop {
         yield_now().await;
+
+        // The streams narrow their range of hashes when they exceed the memory budget, so each page asks for
+        // the present range.
         let query =
             EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
         let page = pass.retry(|| pass.host.pull_events(source, query.clone())).await?;
+
         for event in &page.events {
+            // A rebuild needs every window state that has an event. A replay needs only those that its rows
+            // read, whose streams are open already.
             if matches!(wanted, Wanted::Sent { .. }) {
                 streams.keep(&event.stream);
             }
             streams.add_event(event);
         }
         part.tally += page.tally;
-        (part.refusal, after) = (part.refusal.take().or(page.refusal), page.last_key);
+        if part.refusal.is_none() {
+            part.refusal = page.refusal;
+        }
+
+        after = page.last_key;
         if after.is_none() {
             return Ok(part);
         }
@@ -166,57 +209,70 @@ pub(in crate::job) async fn pull(
 }
 
 impl EventQuery {
-    /// One page of the events of a partition, given all of its rows. Pages are in scan order, so a position
-    /// stays valid at another replica, and no row is in two pages.
+    /// Computes the requested page, given all rows of the partition.
+    ///
+    /// The rows are visited in scan order, which is the same on every replica. So the query can continue at
+    /// another primary, and no row is in two pages.
     ///
     /// # Errors
     /// `unavailable` if `view` is older than the query or than a row.
     pub fn page(&self, view: &MapView, rows: Vec<Record>) -> Result<EventPage> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let (Wanted::Ready(level) | Wanted::Sent { level, .. }) = self.wanted;
-        let schema = view.map.schema().filter(|_| view.map.level() >= level).ok_or_else(behind)?;
+        let Some(schema) = view.map.schema() else { return Err(behind()) };
+        if view.map.level() < level {
+            return Err(behind());
+        }
+
         let mut page = EventPage::default();
         let mut bytes = 0;
-        let mut spent = 0;
-        for (count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
+        let mut spent_steps = 0;
+        for (row_count, record) in (1..).zip(ScanCursor::new(rows, self.after.as_ref())) {
             let row = RowRef::trusted(schema, record.value()).map_err(|_| behind())?;
             let steps = StepBudget::for_row();
             let key = Key::from_packed(record.key())?;
-            let events = self.events(view, (&key, row), &steps);
+
+            // A row on which an expression fails is counted as refused, and does not fail the page.
+            let events = self.wanted_events(view, (&key, row), &steps);
             page.tally.count(&mut page.refusal, record.key(), events.as_ref().err());
-            for event in events.into_iter().flatten() {
+            for event in events.unwrap_or_default() {
                 let event = StreamEvent::of_section(view, (&key, row), event)?;
                 if self.hashes.contains(&event.stream.stable_hash()) {
-                    bytes += event.stream.1.packed().len() + record.key().len() + event.packed.len();
+                    let StreamId(_, entity) = &event.stream;
+                    bytes += entity.packed().len() + record.key().len() + event.packed.len();
                     page.events.push(event);
                 }
             }
-            spent += steps.spent();
-            if count >= PAGE_ROWS || bytes >= PAGE_BYTES || spent >= PAGE_STEPS {
+
+            spent_steps += steps.spent();
+            if row_count >= PAGE_ROWS || bytes >= PAGE_BYTES || spent_steps >= PAGE_STEPS {
                 return Ok(EventPage { last_key: Some(key), ..page });
             }
         }
         Ok(page)
     }
 
-    fn events(
+    /// The events of one row that the query wants, whatever their hashes.
+    fn wanted_events(
         &self,
         view: &MapView,
         (key, row): (&Key, RowRef<'_>),
         steps: &StepBudget,
     ) -> Result<Vec<SectionEvent>> {
         let Some(enricher) = &view.enricher else { return Ok(Vec::new()) };
-        let upto = |level| section_events(view, (key, row), steps, SchemaId(0)..level, self.now, &mut drop);
-        match &self.wanted {
-            Wanted::Ready(level) => upto(*level),
-            Wanted::Sent { scope, targets, .. } => {
-                let mut events = upto(enricher.progress_of(row).sent)?;
-                events.retain(|SectionEvent { section, entity, .. }| {
-                    targets.contains(&enricher.partition_of(entity))
-                        && scope.contains(self.map.section(*section), entity.packed())
-                });
-                Ok(events)
-            }
+        let level = match &self.wanted {
+            Wanted::Ready(level) => *level,
+            Wanted::Sent { .. } => enricher.progress_of(row).sent,
+        };
+
+        // Failures of `where` are ignored: they were counted when the row first sent its events.
+        let mut events = section_events(view, (key, row), steps, SchemaId(0)..level, self.now, &mut drop)?;
+        if let Wanted::Sent { scope, targets, .. } = &self.wanted {
+            events.retain(|SectionEvent { section, entity, .. }| {
+                targets.contains(&enricher.partition_of(entity))
+                    && scope.contains(self.map.section(*section), entity.packed())
+            });
         }
+        Ok(events)
     }
 }

@@ -1,6 +1,15 @@
-//! The replay, the second stage of a backfill: folds the events of all partitions into window states of its
-//! own, in the order in which they became known, and gives rows the values that they would have been served
+//! The replay, the second stage of a backfill: gives stored rows the values that they would have been served
 //! (protocol rule 67).
+//!
+//! Rows lack such values if a feature was added after them, or if they were loaded as history. The live
+//! *window states*, the summaries of each entity's events, cannot supply them, because they have moved on. So
+//! the replay folds the events of all partitions into window states of its own, in the order in which they
+//! became known, and lets each row read them at its place in that order.
+//!
+//! - [`events`] derives the events from stored rows, also from those on other nodes.
+//! - [`streams`] groups and orders them, within a memory budget.
+//! - [`windows`] folds them, and computes the values of the rows.
+//! - [`completion`] selects the values that a row takes, and [`results`] stores them.
 
 mod completion;
 pub(super) mod events;
@@ -10,7 +19,7 @@ pub(crate) mod windows;
 
 use std::collections::HashSet;
 
-use embergrid_types::{PartitionId, Result};
+use embergrid_types::{PartitionId, Result, RowVersion};
 
 use self::windows::WindowReplay;
 use super::{
@@ -19,34 +28,44 @@ use super::{
 };
 use crate::{partition::ReplayMode, store::Record};
 
-/// The job stops waiting for scores if none comes for so many microseconds. The rows stay marked, and get
-/// them later.
+/// The job stops waiting for scores if none comes for this many microseconds. The scores stay pending, and
+/// the rows get them later.
 const SCORES_STALL_US: u64 = 15_000_000;
 
-/// Replays as many of the open partitions as fit the memory budget, and reports each when it is finished. One
-/// that has moved does not void the results of the others.
+/// Replays as many of the `open` partitions as fit the memory budget, and reports each when it is finished. A
+/// later pass takes the others.
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
+    let replayed = replay.compute(pass, &others).await?;
+
+    // Once scoring has stalled in one partition, the job does not wait for it in the remaining ones.
     let mut is_scoring = true;
     let mut outcome = Ok(());
-    for (target, rows) in targets.iter().zip(replay.compute(pass, &others).await?) {
-        let finished = async {
+    for (target, rows) in targets.iter().zip(replayed) {
+        let finish = async {
             let part = results::store(target, mode, rows).await?;
-            is_scoring = is_scoring && await_scores(target).await?;
+            if is_scoring {
+                is_scoring = await_scores(target).await?;
+            }
             Ok(part)
         };
-        match finished.await {
+        match finish.await {
+            Ok(part) => pass.host.report(part),
+            // The primary has lost its lease, as when the partition has moved. That does not void the results
+            // of the other partitions, so they are stored before the pass fails.
             Err(error) if target.reader.check(target.now_us()).is_err() => outcome = Err(error),
-            part => pass.host.report(part?),
+            Err(error) => return Err(error),
         }
     }
     outcome
 }
 
-/// Adds the rows of as many open partitions as fit the memory budget to a replay. Returns those partitions,
-/// and all others.
+/// Adds the rows of as many `open` partitions as fit the memory budget to a replay.
+///
+/// Returns those partitions, and the ids of all others in the cluster, from which the replay needs only the
+/// events.
 pub(super) async fn read_partitions<'a>(
     pass: &'a Pass,
     open: &[PartitionId],
@@ -56,38 +75,47 @@ pub(super) async fn read_partitions<'a>(
     let mut bytes = 0;
     for (target, mark) in pass.await_writes(open).await? {
         yield_now().await;
-        bytes += replay.add_partition(target.partition, target.rows()?, mark.version, pass.time().await?);
+        let rows = target.rows()?;
+        let now = pass.time().await?;
+        bytes += replay.add_partition(target.partition, rows, mark.version, now);
         targets.push(target);
         if bytes >= pass.budget {
             break;
         }
     }
 
-    let mut others = Vec::from_iter((0..pass.partition_count).map(PartitionId));
-    others.retain(|other| !open[..targets.len()].contains(other));
+    let added = &open[..targets.len()];
+    let others = (0..pass.partition_count).map(PartitionId).filter(|id| !added.contains(id)).collect();
     Ok((targets, others))
 }
 
-/// Waits for the scores that the rows of a partition are owed now, which also keeps its rescore queue short.
-/// Returns false if scoring makes no progress.
+/// Waits until the rows of a partition have the scores that are pending now. The primary computes those in
+/// the background, and waiting keeps its queue short.
+///
+/// Returns `false` if it has given up, because scoring makes no progress.
 async fn await_scores(target: &Target<'_>) -> Result<bool> {
-    // A row that is written again gets another version, so live writes starve nobody.
-    let unscored = || -> Result<HashSet<_>> {
-        Ok(target.rows()?.iter().filter(|row| row.unscored()).map(Record::row_version).collect())
-    };
-    let mut owed = unscored()?;
+    let mut owed = unscored_versions(target)?;
     let mut backoff = RETRY;
-    let mut progressed_us = target.now_us();
+    let mut last_progress_us = target.now_us();
     while !owed.is_empty() {
-        if target.now_us() > progressed_us + SCORES_STALL_US {
+        if target.now_us() > last_progress_us + SCORES_STALL_US {
             target.pass.host.warn("failed to score replayed rows in time; the job goes on without waiting");
             return Ok(false);
         }
         target.pass.host.sleep(&mut backoff).await?;
-        let still = &owed & &unscored()?;
-        if still.len() < owed.len() {
-            (owed, progressed_us) = (still, target.now_us());
+
+        // A row that is written again gets another version, and drops out of the set. So live writes cannot
+        // keep the job waiting.
+        let still_owed: HashSet<_> = owed.intersection(&unscored_versions(target)?).copied().collect();
+        if still_owed.len() < owed.len() {
+            owed = still_owed;
+            last_progress_us = target.now_us();
         }
     }
     Ok(true)
+}
+
+/// The versions of the rows that have a pending score.
+fn unscored_versions(target: &Target<'_>) -> Result<HashSet<RowVersion>> {
+    Ok(target.rows()?.iter().filter(|row| row.unscored()).map(Record::row_version).collect())
 }

@@ -1,4 +1,9 @@
-//! The results of a replay for one partition: adds the static lookups to the windows, and amends the rows.
+//! Stores the results of a replay in the rows of one partition.
+//!
+//! The replay has computed the windows that each row would have been served. Still missing are the *static
+//! lookups*: copies of columns from other maps, whose present values also hold for old rows. This module
+//! reads those, one batch of rows at a time. It then submits an *amendment*, the change of a stored row, for
+//! each row that is complete.
 
 use std::mem;
 
@@ -20,43 +25,56 @@ use crate::{
     store::Record,
 };
 
+/// Completes the replayed `rows` of one partition and stores them. Returns the partition's report.
 pub(crate) async fn store(
     target: &Target<'_>,
     mode: ReplayMode,
     mut rows: Vec<ReplayedRow>,
 ) -> Result<JobPart> {
+    // A row without values takes nothing from the replay, and counts as done.
     let total = rows.len();
     let mut part = JobPart::new(target.partition);
     rows.retain(|row| row.values.is_some());
     part.tally.done = (total - rows.len()) as u64;
+
     let mut rows = rows.into_iter();
-    let sized = |row: ReplayedRow, _: &StepBudget| Ok(Some((row.record.size(), row)));
-    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, sized).await? {
+    let with_size = |row: ReplayedRow, _: &StepBudget| Ok(Some((row.record.size(), row)));
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, with_size).await? {
         let mut batch = Batch::new(target.map, mode, batch);
         while !batch.rows.is_empty() {
             let complete = batch.look_up(target).await?;
-            let amendments =
-                Vec::from_iter(complete.into_iter().filter_map(|ReplayedRow { record, values }| {
-                    let amend = |values: Vec<u8>| completion::amend(target.map, mode, &record, &values);
-                    part.count(record.key(), values?.map_err(|error| *error).and_then(amend))?
-                }));
+
+            let mut amendments = Vec::new();
+            for ReplayedRow { record, values } in complete {
+                let amended = match values {
+                    Some(Ok(values)) => completion::amend(target.map, mode, &record, &values),
+                    Some(Err(refusal)) => Err(*refusal),
+                    None => continue,
+                };
+                if let Some(amendment) = part.count(record.key(), amended).flatten() {
+                    amendments.push(amendment);
+                }
+            }
             target.amend(mode, amendments).await?;
         }
     }
     Ok(part)
 }
 
-/// Rows that wait for their static lookups. Short rows may look up long ones, so they are completed and
-/// stored in several steps.
+/// Rows that wait for their static lookups.
+///
+/// Short rows may look up long ones, so the values for a whole batch need not fit into memory. It is
+/// therefore completed and stored in several steps.
 struct Batch<'a> {
     rows: Vec<ReplayedRow>,
     /// The rows of other maps that are yet to be read, in the order of `rows`.
     wanted: Vec<WantedRow>,
-    /// For each of those, the index of the row that needs it, and its section.
+    /// For each entry of `wanted`, the index of the row that needs it, and the section of that lookup.
     readers: Vec<(usize, &'a Section)>,
 }
 
 impl<'a> Batch<'a> {
+    /// Lists the lookups of the rows. A row whose keys cannot be computed is refused.
     fn new(view: &'a MapView, mode: ReplayMode, mut rows: Vec<ReplayedRow>) -> Self {
         let mut wanted = Vec::new();
         let mut readers = Vec::new();
@@ -74,24 +92,34 @@ impl<'a> Batch<'a> {
         Batch { rows, wanted, readers }
     }
 
-    /// Adds the next looked-up values to their rows. Takes out the rows that are complete then.
+    /// Reads the next wanted rows, and adds their values to the rows that need them. Removes the rows that
+    /// are then complete from the batch, and returns them.
     async fn look_up(&mut self, target: &Target<'_>) -> Result<Vec<ReplayedRow>> {
         let Some(enricher) = &target.map.enricher else { return Ok(mem::take(&mut self.rows)) };
 
+        // The host returns only as many rows as fit into a bounded amount of memory.
         let found = target.pass.retry(|| target.pass.host.read_rows(&self.wanted)).await?;
         let count = found.len().min(self.wanted.len());
         self.wanted.drain(..count);
+
         for ((index, section), record) in self.readers.drain(..count).zip(found) {
+            // The last three arguments matter only for sections of windows.
             let copies = section.read(record.as_ref().map(Record::value), Timestamp(0), SchemaId(0), None);
-            let copies =
-                copies.ok_or_else(|| Error::conflict("the schema of a map that is looked up has changed"))?;
+            let Some(copies) = copies else {
+                return Err(Error::conflict("the schema of a map that is looked up has changed"));
+            };
             if let Some(Ok(values)) = &self.rows[index].values {
                 let values = with_known(&enricher.schema, values, section.columns(), &copies.values());
                 self.rows[index].values = Some(values.map_err(Box::new));
             }
         }
 
-        let complete = self.readers.first().map_or(self.rows.len(), |(index, _)| *index);
+        // The lookups are in the order of the rows, so all rows before the first open lookup are complete.
+        // Removing them shifts the indices of the others.
+        let complete = match self.readers.first() {
+            Some((index, _)) => *index,
+            None => self.rows.len(),
+        };
         for (index, _) in &mut self.readers {
             *index -= complete;
         }
@@ -99,19 +127,27 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The rows of other maps that a row needs, each with its section. A lookup that has found nothing stays so.
+/// Returns the rows of other maps that a row needs, each with the section that looks it up.
 fn lookups<'a>(view: &'a MapView, mode: ReplayMode, row: &Record) -> Result<Vec<(&'a Section, WantedRow)>> {
     let Some(gaps) = Gaps::of(view, mode, row)? else { return Ok(Vec::new()) };
     let steps = StepBudget::for_row();
-    let mut wanted = Vec::new();
     let source = Source::row(gaps.row, KeyRef::from_packed(row.key())?, &steps);
-    for (section, lookup) in gaps.lookups().filter(|(_, of)| gaps.row.value(of.found) != Scalar::Bool(false))
-    {
+
+    let mut wanted = Vec::new();
+    for (section, lookup) in gaps.lookups() {
+        // A lookup that has found nothing for this row stays so, even if the other map has the key by now.
+        if gaps.row.value(lookup.found) == Scalar::Bool(false) {
+            continue;
+        }
+        let Some(key) = section.key(&source)? else { continue };
         let columns = lookup.columns.iter().map(|(column, _)| *column).collect();
-        let other_row = section.key(&source)?.map(|key| WantedRow { map: lookup.map, key, columns });
-        wanted.extend(
-            view.enricher.as_ref().and_then(|enricher| enricher.section(section.number)).zip(other_row),
-        );
+
+        // The section from `gaps` is borrowed only as long as the row, so it is taken from the view again.
+        if let Some(enricher) = &view.enricher
+            && let Some(section) = enricher.section(section.number)
+        {
+            wanted.push((section, WantedRow { map: lookup.map, key, columns }));
+        }
     }
     Ok(wanted)
 }

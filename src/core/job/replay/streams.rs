@@ -1,9 +1,16 @@
-//! The reads and events of one pass of a replay, grouped by window state and bounded by a memory budget.
+//! Groups the reads and events of a replay or a rebuild by window state, within a memory budget.
+//!
+//! A *window state* is the summary of one entity's events. Its [`Stream`] lists what happens to it: events,
+//! which are folded in, and reads, at which a row takes its features.
 //!
 //! Each item has two positions. Its event time places it in the windows. Its *arrival* says when the grid
-//! came to know it: for a section that is its admission time, and for the map's own entity the version of its
-//! row's first write. A replay that folds the items in the order of their arrival repeats what the live
-//! window state went through, late events included.
+//! came to know it. For a *section*, the windows of another entity, that is the cluster time at which it was
+//! admitted. For the map's own entity it is the version of its row's first write. A replay that folds the
+//! items in the order of their arrival repeats what the live window state went through, late events included.
+//!
+//! The streams of all entities may not fit into memory, and their size is not known in advance. So
+//! [`Streams`] holds only those whose hashes are in a range, and halves that range whenever they exceed the
+//! budget. The caller then reads the rows again for the remaining hashes, in another *pass*.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -21,13 +28,15 @@ use super::events::StreamEvent;
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
 
-/// A window state: the map or the section that keeps it, and its entity.
+/// Identifies a window state: the id of the map or the section that keeps it, and the key of its entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(in crate::job) struct StreamId(pub(in crate::job) MapId, pub(in crate::job) Key);
 
 impl StreamId {
+    /// A hash that is the same on every node, so that other nodes can select the events of a range.
     pub(super) fn stable_hash(&self) -> u64 {
-        xxh3_64_with_seed(self.1.packed(), self.0.0.into())
+        let StreamId(map, entity) = self;
+        xxh3_64_with_seed(entity.packed(), map.0.into())
     }
 }
 
@@ -48,7 +57,7 @@ pub(super) struct Position {
 }
 
 impl Order {
-    /// The part of a position that it sorts by first.
+    /// The part of a position by which this order sorts first.
     fn major(self, position: Position) -> i64 {
         match self {
             Order::Knowledge => position.arrival,
@@ -61,10 +70,13 @@ impl Order {
 #[derive(Debug)]
 pub(in crate::job) struct Streams {
     by_id: HashMap<StreamId, Stream>,
+    /// The hashes of the current pass.
     hashes: RangeInclusive<u64>,
     /// The hash at which the last pass ends.
     last_hash: u64,
+    /// The memory that the streams take now.
     bytes: usize,
+    /// The limit for `bytes`.
     budget: usize,
     order: Order,
 }
@@ -73,29 +85,33 @@ pub(in crate::job) struct Streams {
 #[derive(Debug)]
 pub(in crate::job) struct Stream {
     items: Vec<Item>,
-    /// The keys and the packed events of the items.
+    /// The keys and the packed events of all items, so that an item needs no allocation of its own.
     arena: Vec<u8>,
     order: Order,
-    /// The [major position](Order::major) of its last read. Later events are read by nobody.
+    /// The [major position](Order::major) of the last read. No row would see a later event, so those are not
+    /// kept. It is `i64::MAX` if the stream keeps all events.
     last_read: i64,
 }
 
+/// A read or an event in a stream.
 #[derive(Debug)]
 struct Item {
     position: Position,
     role: Role,
-    /// Its packed event follows its key in the arena.
+    /// The place of its row's key in the arena.
     key: Range<usize>,
+    /// The end of its packed event, which follows the key in the arena.
     end: usize,
 }
 
-/// At equal times, labels come first. Then rows follow by arrival and key, each with its read before its
-/// event.
+/// The kind of an item. The order of the variants breaks ties in [`Stream::sort`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::job) enum Role {
+    /// The event of a change of a row's label.
     Label,
     /// The row of this index reads the window state.
     Read(u32),
+    /// The event of the creation of a row.
     Creation,
 }
 
@@ -114,7 +130,8 @@ impl Streams {
         self.by_id.keys().any(|id| condition(id.0))
     }
 
-    /// Adds the read of the row with this index and key. All reads are added before the first event.
+    /// Adds the read of the row with this index and key. All reads must be added before the first event,
+    /// because they determine which events are kept.
     pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
         if let Some(stream) = self.open(id, self.order.major(position)) {
             self.bytes += stream.push(position, Role::Read(row), key, &[]);
@@ -122,21 +139,25 @@ impl Streams {
         }
     }
 
-    /// Keeps all events of a stream from now on, if it belongs to this pass.
+    /// Keeps all events of a stream from now on, even without a read, if the stream belongs to this pass.
     pub(in crate::job) fn keep(&mut self, id: &StreamId) {
         self.open(id, i64::MAX);
         self.shrink();
     }
 
+    /// Returns a stream, which is created if necessary, and lets it keep the events up to `last_read`.
+    /// Returns `None` if it belongs to another pass.
     fn open(&mut self, id: &StreamId, last_read: i64) -> Option<&mut Stream> {
         if !self.hashes.contains(&id.stable_hash()) {
             return None;
         }
+
         if !self.by_id.contains_key(id) {
             let stream = Stream { items: Vec::new(), arena: Vec::new(), order: self.order, last_read };
             self.bytes += id.1.packed().len() + stream.size();
             self.by_id.insert(id.clone(), stream);
         }
+
         let stream = self.by_id.get_mut(id)?;
         stream.last_read = stream.last_read.max(last_read);
         Some(stream)
@@ -152,23 +173,22 @@ impl Streams {
         true
     }
 
-    /// Adds an event, unless nobody reads it in this pass.
+    /// Adds an event, unless its stream is not open in this pass, or has no read that would see it.
     pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
         let position = Position { time: Timestamp(Event(&event.packed).time()), arrival: event.arrival };
-        if let Some(stream) = self.by_id.get_mut(&event.stream)
-            && self.order.major(position) <= stream.last_read
-        {
-            let role = if event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on() {
-                Role::Label
-            } else {
-                Role::Creation
-            };
-            self.bytes += stream.push(position, role, event.key.packed(), &event.packed);
-            self.shrink();
+        let Some(stream) = self.by_id.get_mut(&event.stream) else { return };
+        if self.order.major(position) > stream.last_read {
+            return;
         }
+
+        let is_label = event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on();
+        let role = if is_label { Role::Label } else { Role::Creation };
+        self.bytes += stream.push(position, role, event.key.packed(), &event.packed);
+        self.shrink();
     }
 
-    /// Leaves the upper half of the hashes to a later pass until the rest fits. One stream is never split.
+    /// Leaves the upper half of the hashes to a later pass, again and again, until the rest fits the budget.
+    /// A single stream is never split, so it may exceed the budget.
     fn shrink(&mut self) {
         while self.bytes > self.budget && self.by_id.len() > 1 && self.hashes.start() < self.hashes.end() {
             let first = *self.hashes.start();
@@ -179,18 +199,20 @@ impl Streams {
         }
     }
 
-    /// Takes out the streams in order: where a pass yields must not depend on a hasher.
+    /// Takes out all streams. They are sorted, because the points at which a job yields must not depend on a
+    /// randomly seeded hasher: a simulation could not be reproduced.
     pub(in crate::job) fn drain(&mut self) -> BTreeMap<StreamId, Stream> {
-        BTreeMap::from_iter(std::mem::take(&mut self.by_id))
+        std::mem::take(&mut self.by_id).into_iter().collect()
     }
 }
 
 impl Stream {
+    /// The memory that the stream takes, in bytes.
     fn size(&self) -> usize {
         size_of::<(StreamId, Stream)>() + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
     }
 
-    /// Returns the bytes by which it has grown.
+    /// Appends an item. Returns the bytes by which the stream has grown.
     fn push(&mut self, position: Position, role: Role, key: &[u8], event: &[u8]) -> usize {
         let before = self.size();
         let start = self.arena.len();
@@ -200,16 +222,21 @@ impl Stream {
         self.size() - before
     }
 
-    /// Puts the items into the order in which [`Stream::items`] returns them.
+    /// Sorts the items into the order in which they are folded.
+    ///
+    /// They go by the stream's [`Order`], and then by event time. At equal times, labels come first. Then
+    /// rows follow by arrival and key. Each row's read precedes its own event, so that a row never counts
+    /// itself.
     pub(in crate::job) fn sort(&mut self) {
         self.items.sort_unstable_by_key(|Item { position, role, key, .. }| {
             let key = &self.arena[key.clone()];
-            (self.order.major(*position), position.time, *role != Role::Label, position.arrival, key, *role)
+            let follows_labels = *role != Role::Label;
+            (self.order.major(*position), position.time, follows_labels, position.arrival, key, *role)
         });
     }
 
-    /// The items of a sorted stream, earliest first, each with the key of its row. The event of a read is
-    /// empty.
+    /// Returns the role, the event time, the key of the row and the event of each item. The event of a read
+    /// is empty. After [`Stream::sort`], the earliest item comes first.
     pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
         self.items.iter().map(|Item { position, role, key, end }| {
             (*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end]))

@@ -1,12 +1,17 @@
-//! The replay of windows: gives rows the values that they would have been served (protocol rule 67).
+//! The replay of windows: computes the rolling features that stored rows would have been served (protocol
+//! rule 67).
 //!
-//! Each row contributes a read and an event to the stream of each of its window states. A stream is folded
-//! with the code of the live path, in the order in which the grid came to know its items. So a row counts no
-//! event or label that arrived after it, and a row that was too late gets no values. A recompute folds by
-//! event time instead.
+//! A live write reads its features from *window states*, the summaries of each entity's events, and then adds
+//! its own event to them. A row has one for the map's own entity, and one for each *section*, the windows of
+//! another entity. The replay repeats this from scratch. Each row contributes a read and an event to the
+//! *stream* of each of its window states, and a stream is folded with the code of the live path.
 //!
-//! The events of expired rows are in no stream, so a value whose window reaches back to one of those rows is
-//! left missing.
+//! The items are folded in the order in which the grid came to know them. So a row counts no event or label
+//! that arrived after it, and a row that was too late gets no values. A recompute folds by event time
+//! instead.
+//!
+//! The events of expired rows are in no stream. The *horizon* is the latest event time among those rows. A
+//! value whose window reaches back to it might be too low, and is left missing.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -32,8 +37,10 @@ use crate::{
     store::Record,
 };
 
-/// The replay of the rows of some partitions. It reads the events of all others too, in one pass for each
-/// range of entities that fits its memory budget.
+/// The replay of the rows of some partitions.
+///
+/// It needs the events of all other partitions too. It reads them once for each range of entities that fits
+/// its memory budget.
 #[derive(Debug)]
 pub(crate) struct WindowReplay {
     view: Arc<MapView>,
@@ -41,11 +48,13 @@ pub(crate) struct WindowReplay {
     mode: ReplayMode,
     /// Cluster time when the last partition was read.
     now: Timestamp,
-    /// A packed row with the values of sections whose keys are null.
+    /// The packed row from which the values of every row start. It has the values of sections whose keys are
+    /// null, which stay if the row reads nothing there.
     blank: Vec<u8>,
+    /// The rows of all added partitions, one partition after the other.
     rows: Vec<ReplayedRow>,
     partitions: Vec<ReplayedPartition>,
-    /// The horizons by the rows of all partitions that were read so far.
+    /// The horizons of the map and its sections, merged over all partitions that were read so far.
     horizons: Horizons,
     streams: Streams,
     slice: TimeSlice,
@@ -55,7 +64,7 @@ pub(crate) struct WindowReplay {
 #[derive(Debug)]
 struct ReplayedPartition {
     id: PartitionId,
-    /// The index of its first row.
+    /// The index of its first row in [`WindowReplay::rows`].
     start: usize,
     /// The horizon of the map's own entity, whose rows are all in one partition.
     horizon: Option<Timestamp>,
@@ -65,13 +74,14 @@ struct ReplayedPartition {
 #[derive(Debug)]
 pub(crate) struct ReplayedRow {
     pub(in crate::job) record: Record,
-    /// A packed row with the values so far, or the reason for its refusal. None if the row is only an event
-    /// for others.
+    /// A packed row with the values that are computed so far, or the error for which the row is refused.
+    /// `None` if the row takes no values, and only contributes events for others.
     pub(in crate::job) values: Option<std::result::Result<Vec<u8>, Box<Error>>>,
 }
 
 impl WindowReplay {
-    /// A replay that holds about `budget` bytes of events at a time, or those of one entity.
+    /// Creates a replay that holds about `budget` bytes of events at a time, or all those of one entity if
+    /// that is more.
     ///
     /// # Errors
     /// `internal` for a plain map.
@@ -80,6 +90,7 @@ impl WindowReplay {
         let sections = view.enricher.iter().flat_map(|enricher| enricher.active());
         let values: Vec<_> = sections.flat_map(Section::without_key).collect();
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
+
         let is_by_event_time = mode == ReplayMode::Recompute || Mutant::ReplaysByEventTime.is_on();
         let order = if is_by_event_time { Order::EventTime } else { Order::Knowledge };
 
@@ -97,8 +108,8 @@ impl WindowReplay {
         })
     }
 
-    /// A replay for a verification: it computes all windows as a recompute does, but in the order of
-    /// knowledge, and only from the streams with these hashes.
+    /// Creates a replay for a verification. It computes all windows, as a recompute does, but in the order in
+    /// which the grid came to know the events. It takes only the streams with these hashes.
     pub(in crate::job) fn of_sample(
         view: Arc<MapView>,
         hashes: RangeInclusive<u64>,
@@ -108,12 +119,10 @@ impl WindowReplay {
         Ok(WindowReplay { streams, ..WindowReplay::new(view, ReplayMode::Recompute, budget)? })
     }
 
-    /// Adds all rows of the map in a partition, read by cluster time `now`. Returns about how many bytes
-    /// their values will take.
+    /// Adds all rows of the map in a partition, which were read by cluster time `now`. Returns about how many
+    /// bytes their values will take.
     ///
-    /// `barrier` is the version of a barrier that was taken before any partition was read. Rows that were
-    /// created after it are only events: they may have counted others that were written to a partition after
-    /// it was read.
+    /// `barrier` is the partition's latest version at a moment before any partition was read.
     pub(crate) fn add_partition(
         &mut self,
         id: PartitionId,
@@ -123,20 +132,44 @@ impl WindowReplay {
     ) -> usize {
         self.now = self.now.max(now);
         self.partitions.push(ReplayedPartition { id, start: self.rows.len(), horizon: None });
+
         let mut bytes = rows.len() * size_of::<ReplayedRow>();
-        self.rows.extend(rows.into_iter().map(|record| {
-            let gaps = Gaps::of(&self.view, self.mode, &record).map_err(Box::new).transpose();
-            let is_later = |plan: &Plan| created(plan, &record) > barrier.0 as i64;
-            let gaps = gaps.filter(|_| !self.view.rolling.as_deref().is_some_and(is_later));
-            let values = gaps.map(|gaps| gaps.map(|_| self.blank.clone()));
-            bytes += if values.is_some() { self.blank.len() } else { 0 };
-            ReplayedRow { record, values }
-        }));
+        self.rows.reserve(rows.len());
+        for record in rows {
+            let values = self.initial_values(&record, barrier);
+            if values.is_some() {
+                bytes += self.blank.len();
+            }
+            self.rows.push(ReplayedRow { record, values });
+        }
         bytes
     }
 
-    /// Computes the values of all rows, with the events of the `others`. Returns the rows of each partition,
-    /// in the order in which they were added.
+    /// The [values](ReplayedRow::values) with which a row enters the replay.
+    fn initial_values(
+        &self,
+        record: &Record,
+        barrier: RowVersion,
+    ) -> Option<std::result::Result<Vec<u8>, Box<Error>>> {
+        // A row without gaps takes no values.
+        let gaps = Gaps::of(&self.view, self.mode, record).transpose()?;
+
+        // Nor does a row that was created after the barrier. It may have counted events that were written to
+        // another partition after that was read, and that the replay therefore lacks.
+        if let Some(plan) = &self.view.rolling
+            && created(plan, record) > barrier.0 as i64
+        {
+            return None;
+        }
+
+        match gaps {
+            Ok(_) => Some(Ok(self.blank.clone())),
+            Err(error) => Some(Err(Box::new(error))),
+        }
+    }
+
+    /// Computes the values of all rows. `others` are the partitions that were not added, whose events count
+    /// too. Returns the rows of each added partition, in the order in which they were added.
     pub(crate) async fn compute(
         mut self,
         pass: &Pass,
@@ -150,8 +183,8 @@ impl WindowReplay {
         }
     }
 
-    /// Computes the values that rows read from as many streams as fit the memory budget. Returns those
-    /// streams, sorted.
+    /// Computes the values that rows read from the next range of streams, as many as fit the memory budget.
+    /// Returns those streams, sorted.
     pub(in crate::job) async fn compute_range(
         &mut self,
         pass: &Pass,
@@ -163,18 +196,24 @@ impl WindowReplay {
             self.horizons.merge(&horizons);
         }
 
+        // The reads come first. They open the streams, and only open streams keep events.
         self.sweep(Self::add_reads).await;
+
+        // The events of the map's own entity are in the partitions of the rows that read them.
         if self.streams.has(|id| id == pass.job.map) {
             self.sweep(Self::add_rolling_event).await;
         }
+
+        // Those of sections may be in any partition.
         if self.streams.has(|id| id != pass.job.map) {
-            self.sweep(Self::add_events).await;
+            self.sweep(Self::add_section_events).await;
             let wanted = Wanted::Ready(self.view.map.enrichment.ready);
             for partition in others {
                 pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
                 self.horizons.merge(&pass.horizons(*partition).await?);
             }
         }
+
         Ok(self.fold().await)
     }
 
@@ -199,13 +238,14 @@ impl WindowReplay {
 
     /// The rows of each partition, in the order in which they were added.
     pub(in crate::job) fn into_partitions(mut self) -> Vec<Vec<ReplayedRow>> {
+        // Split from the back, so that each row is moved only once.
         let mut results: Vec<_> =
             self.partitions.iter().rev().map(|partition| self.rows.split_off(partition.start)).collect();
         results.reverse();
         results
     }
 
-    /// Visits all rows, and refuses those on which that fails.
+    /// Calls `visit` with the index of every row, and refuses the rows on which it fails.
     async fn sweep(&mut self, visit: fn(&mut Self, usize, &StepBudget) -> Result<()>) {
         for index in 0..self.rows.len() {
             let steps = StepBudget::for_row();
@@ -216,42 +256,43 @@ impl WindowReplay {
         }
     }
 
+    /// Adds a read to the stream of each window state from which a row takes values.
     fn add_reads(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let ReplayedRow { record, values: Some(Ok(_)) } = &self.rows[index] else { return Ok(()) };
-        let Some((plan, gaps)) = self.view.rolling.as_ref().zip(Gaps::of(&self.view, self.mode, record)?)
-        else {
-            return Ok(());
-        };
+        let Some(gaps) = Gaps::of(&self.view, self.mode, record)? else { return Ok(()) };
+        let Some(plan) = &self.view.rolling else { return Ok(()) };
+
         let key = Key::from_packed(record.key())?;
         let time = event_time(plan, gaps.row, self.now)?;
         let source = Source::row(gaps.row, key.payload(), steps);
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
+
         for (section, windows, _) in gaps.windows() {
             if let Some(entity) = section.key(&source)? {
                 let position = Position { time, arrival: plan.admitted_us(gaps.row) };
                 self.streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
             }
         }
+
         if gaps.rolling().next().is_some() {
             let position = Position { time, arrival: rolling_arrival(plan, record)? };
-            self.streams.add_read(
-                &StreamId(self.view.map.id, entity_of(&key)?),
-                position,
-                record.key(),
-                index,
-            );
+            let stream = StreamId(self.view.map.id, entity_of(&key)?);
+            self.streams.add_read(&stream, position, record.key(), index);
         }
         Ok(())
     }
 
-    /// Events come from the same copy of a row as its reads, so a row never counts itself, even if its time
-    /// is being corrected.
-    fn add_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+    /// Adds the events of a row for the map's sections.
+    ///
+    /// They are not pulled from the partition again, but come from the same copy of the row as its reads. So
+    /// a row never counts itself, even if its time is being corrected.
+    fn add_section_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
         let view = &*self.view;
         let record = &self.rows[index].record;
         let key = Key::from_packed(record.key())?;
         let row = RowRef::trusted(&self.schema, record.value())?;
-        // The write or the seed has counted the failures of `where`.
+
+        // Failures of `where` are ignored here: the row's write or the seed has counted them.
         let ready = SchemaId(0)..view.map.enrichment.ready;
         for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
             self.streams.add_event(&StreamEvent::of_section(view, (&key, row), event)?);
@@ -259,37 +300,44 @@ impl WindowReplay {
         Ok(())
     }
 
+    /// Adds the event of a row for the map's own entity.
     fn add_rolling_event(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
-        let (Some(plan), record) = (&self.view.rolling, &self.rows[index].record) else { return Ok(()) };
+        let Some(plan) = &self.view.rolling else { return Ok(()) };
+        let record = &self.rows[index].record;
         let key = Key::from_packed(record.key())?;
         let row = RowRef::trusted(&self.schema, record.value())?;
+
         let time = event_time(plan, row, self.now)?;
-        let packed = plan.event(&Source::row(row, key.payload(), steps), time, false, &mut drop)?;
-        self.streams.add_event(&StreamEvent::of_rolling(
-            self.view.map.id,
-            key,
-            rolling_arrival(plan, record)?,
-            packed,
-        )?);
+        let is_outlier = false;
+        let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
+        let arrival = rolling_arrival(plan, record)?;
+        self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, arrival, packed)?);
         Ok(())
     }
 
+    /// Folds each stream into a window state that starts out empty. At each read, the row takes its features
+    /// from the state so far. Returns the streams, sorted.
     async fn fold(&mut self) -> BTreeMap<StreamId, Stream> {
         let mut streams = self.streams.drain();
         for (&StreamId(id, _), stream) in &mut streams {
-            let Some((_, plan)) = self.view.plans().find(|(of, _)| *of == id) else { continue };
-            let series = if id == self.view.map.id {
+            let Some((_, plan)) = self.view.plans().find(|(plan_id, _)| *plan_id == id) else { continue };
+            // The events for the map's own entity have all its series, and those for a section only the ready
+            // ones.
+            let ready_series = if id == self.view.map.id {
                 usize::MAX
             } else {
                 plan.series_upto(self.view.map.enrichment.ready)
             };
+
             let mut window_state = Vec::new();
             stream.sort();
-            for (role, at, _, event) in stream.items() {
+            for (role, time, _, event) in stream.items() {
                 if let Role::Read(index) = role {
                     let horizon = self.horizon(id, index as usize);
                     let row = &mut self.rows[index as usize];
-                    if let Err(error) = row.read(plan, series, WindowState(&window_state), at, horizon) {
+                    if let Err(error) =
+                        row.read(plan, ready_series, WindowState(&window_state), time, horizon)
+                    {
                         row.refuse(error);
                     }
                 } else {
@@ -301,7 +349,7 @@ impl WindowReplay {
         streams
     }
 
-    /// The horizon of a map or a section for the row with this index.
+    /// The horizon that applies when the row with this index reads a window state of the map or section `id`.
     fn horizon(&self, id: MapId, row: usize) -> Option<Timestamp> {
         if Mutant::ReplayIgnoresHorizon.is_on() {
             return None;
@@ -309,23 +357,28 @@ impl WindowReplay {
         if id != self.view.map.id {
             return self.horizons.get(id);
         }
-        let begun = self.partitions.partition_point(|partition| partition.start <= row);
-        self.partitions[..begun].last()?.horizon
+
+        // For the map's own entity, only the row's partition counts: the last one that starts at or before
+        // the row.
+        let started = self.partitions.partition_point(|partition| partition.start <= row);
+        self.partitions[..started].last()?.horizon
     }
 }
 
 impl ReplayedRow {
-    /// Takes the features of a window state, as a live write would. Those whose windows reach back to
-    /// `horizon` are missing.
+    /// Takes the features of the first `ready_series` series from a window state, as a live write with the
+    /// event time `time` would. Those whose windows reach back to `horizon` are left missing.
     fn read(
         &mut self,
         plan: &Plan,
-        series: usize,
+        ready_series: usize,
         window_state: WindowState<'_>,
-        at: Timestamp,
+        time: Timestamp,
         horizon: Option<Timestamp>,
     ) -> Result<()> {
         let Some(Ok(values)) = &mut self.values else { return Ok(()) };
+
+        // The feature `unseen` compares the row's own value with those in the window state.
         let steps = StepBudget::for_row();
         let mut source = None;
         if plan.needs_row() {
@@ -333,14 +386,16 @@ impl ReplayedRow {
             source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
         }
 
-        let mut features = plan.features(window_state, series, at, source.as_ref());
+        let mut features = plan.features(window_state, ready_series, time, source.as_ref());
         if let Some(horizon) = horizon {
-            features.remove(plan.incomplete_columns(0..plan.layout.series(), at, horizon));
+            features.remove(plan.incomplete_columns(0..plan.layout.series(), time, horizon));
         }
         *values = with_known(&plan.schema, values, plan.columns(), &features.values())?;
         Ok(())
     }
 
+    /// Replaces the row's values by an error. A row keeps its first error, and one that takes no values
+    /// cannot be refused.
     pub(super) fn refuse(&mut self, error: Error) {
         if matches!(self.values, Some(Ok(_))) {
             self.values = Some(Err(Box::new(error)));

@@ -1,9 +1,14 @@
-//! Decides whether a served value equals a recomputed one, and counts the outcomes.
+//! Decides whether the served value of a feature equals the one that a verification has recomputed, and
+//! counts the outcomes.
 //!
-//! Two correct window states of the same events need not give the same value. Floats are rounded by the order
-//! of their addition. Beyond `keep`, events are folded into tiles, whose bounds depend on the order of
-//! arrival and on the first event; so one state may include a step of old events that the other leaves out.
-//! Such values are counted as approximate, and not as differing.
+//! Features are read from a *window state*, the summary of an entity's events. Two correct window states of
+//! the same events need not give the same value:
+//!
+//! - Floats are rounded by the order of their addition. Values that differ only so count as equal.
+//! - Only the newest `keep` events are stored one by one. Older ones are folded into *tiles*, summaries of
+//!   events that are close in time, whose bounds depend on the order of arrival and on the first event. If
+//!   the old edge of a window lies among the tiles, one state may include some old events that the other
+//!   leaves out. Such values are counted as approximate, and not as differing.
 
 use std::{
     cmp::Reverse,
@@ -22,10 +27,10 @@ use crate::{job::replay::streams::StreamId, partition::MapView};
 
 /// The relative error that the order of additions may cause.
 const ROUNDING: f64 = 1e-9;
-/// An approximate count or sum that is off by more than this share differs: a step is only 1/48 of its
-/// window.
+/// The largest share by which an approximate count or sum may be off. Beyond it the values differ, because
+/// the inexact edge is only 1/48 of its window.
 const MAX_APPROXIMATION: f64 = 0.25;
-/// From so many values on, `distinct` is an estimate.
+/// From this many values on, `distinct` is an estimate.
 const ESTIMATED_DISTINCT: f64 = 512.0;
 /// The most characters of a key in an example.
 const SHOWN_CHARS: usize = 128;
@@ -34,12 +39,15 @@ const SHOWN_CHARS: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Equal,
+    /// The values differ, but two correct window states may do so.
     Approximate,
     Differing,
+    /// One of the values is missing.
     Skipped,
 }
 
-/// A served and a recomputed value of one feature. None stands for a missing value.
+/// A served and a recomputed value of one feature. `None` stands for a missing value, which is not the same
+/// as a null.
 #[derive(Clone, Copy)]
 pub(super) struct Pair<'a> {
     pub(super) served: Option<Scalar<'a>>,
@@ -54,13 +62,15 @@ pub(super) struct FeatureColumn<'a> {
 }
 
 impl FeatureColumn<'_> {
-    /// Compares two values that were read at the time `at`, after the events of `times`.
-    pub(super) fn compare(self, pair: Pair<'_>, times: &EventTimes, at: Timestamp) -> Outcome {
-        let has_exact_edge = times.has_exact_edge(at.0.saturating_sub(self.definition.window_ms));
-        compare(self.definition.aggregate, pair, has_exact_edge)
+    /// Compares two values of the feature that were read for the event time `read_at`, from window states
+    /// with the events of `times`.
+    pub(super) fn compare(self, pair: Pair<'_>, times: &EventTimes, read_at: Timestamp) -> Outcome {
+        let window_start = read_at.0.saturating_sub(self.definition.window_ms);
+        compare(self.definition.aggregate, pair, times.has_exact_edge(window_start))
     }
 }
 
+/// Compares two values of an aggregate. `has_exact_edge` says that both have counted exactly the same events.
 fn compare(aggregate: Aggregate, pair: Pair<'_>, has_exact_edge: bool) -> Outcome {
     let (Some(served), Some(recomputed)) = (pair.served, pair.recomputed) else { return Outcome::Skipped };
     let is_float = matches!(served, Scalar::F64(_));
@@ -90,7 +100,7 @@ fn compare(aggregate: Aggregate, pair: Pair<'_>, has_exact_edge: bool) -> Outcom
 }
 
 /// Whether two numbers are at most `share` of the greater one apart. Numbers below 1 count as 1, because a
-/// sum may cancel to almost 0.
+/// sum may cancel to almost 0. Of the values that are not finite, only two NaNs are near each other.
 fn is_near(one: Scalar<'_>, other: Scalar<'_>, share: f64) -> bool {
     let (Some(one), Some(other)) = (one.as_f64(), other.as_f64()) else { return false };
     if !one.is_finite() || !other.is_finite() {
@@ -102,14 +112,17 @@ fn is_near(one: Scalar<'_>, other: Scalar<'_>, share: f64) -> bool {
 /// The times of an entity's events, as far as they tell whether the old edge of a window may lie within a
 /// tile.
 pub(super) struct EventTimes {
+    /// The number of newest events that a window state stores one by one.
     keep: usize,
-    /// The newest `keep` times and one more, which is the newest that may be folded.
+    /// A min-heap of the newest `keep + 1` times. When it is full, its top is the newest time that may be in
+    /// a tile.
     newest: BinaryHeap<Reverse<i64>>,
     oldest: i64,
 }
 
 impl EventTimes {
-    /// `has_expired` says that the entity may have had older events, whose rows are gone.
+    /// Starts without events. `has_expired` says that the entity may have had older events, whose rows are
+    /// gone.
     pub(super) fn new(view: &MapView, has_expired: bool) -> Self {
         let keep = view.map.rolling.as_ref().map_or(0, |rolling| rolling.keep as usize);
         EventTimes { keep, newest: BinaryHeap::new(), oldest: if has_expired { i64::MIN } else { i64::MAX } }
@@ -123,22 +136,25 @@ impl EventTimes {
         }
     }
 
-    /// Whether every window state of these events counts exactly those after `edge`: none of them is folded,
-    /// or none is older.
+    /// Whether every window state of these events counts exactly those after the time `edge`.
     fn has_exact_edge(&self, edge: i64) -> bool {
+        // There are no tiles at all, or the window includes all of them.
         if self.newest.len() <= self.keep || self.oldest > edge {
             return true;
         }
+
+        // Otherwise the window must include none.
         self.newest.peek().is_some_and(|Reverse(newest_folded)| *newest_folded <= edge)
     }
 }
 
-/// The active features of a map and of each of its sections.
+/// The features that are not retired, by the id of the map or of the section that keeps their window states.
 pub(super) fn feature_columns(view: &MapView) -> BTreeMap<MapId, Vec<FeatureColumn<'_>>> {
     let mut by_id = BTreeMap::new();
     for (id, plan) in view.plans() {
         let features = plan.columns_of(0..plan.layout.series()).filter_map(|column| {
-            // The column of an origin has no feature of its name.
+            // Some columns hold the provenance of a feature's value. No feature has their name, so they are
+            // skipped.
             let name = &plan.schema.columns()[column].name;
             let definition = view.map.features().find(|feature| feature.name == *name)?;
             Some(FeatureColumn { column, definition })
@@ -152,14 +168,14 @@ pub(super) fn feature_columns(view: &MapView) -> BTreeMap<MapId, Vec<FeatureColu
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     pub(super) stream: &'a StreamId,
-    /// The packed key of the row; none for a live window state.
+    /// The packed key of the row that has stored the value; `None` if it was read from a live window state.
     pub(super) row: Option<&'a [u8]>,
 }
 
-/// The outcomes of one pass.
+/// The counts of the outcomes in one pass.
 pub(super) struct Outcomes<'a> {
     view: &'a MapView,
-    /// By check and column.
+    /// The name and the findings of each feature, by the check that compared it and by its column.
     found: BTreeMap<(Check, usize), (&'a str, FeatureFindings)>,
 }
 
@@ -168,6 +184,7 @@ impl<'a> Outcomes<'a> {
         Outcomes { view, found: BTreeMap::new() }
     }
 
+    /// Counts the outcome of one comparison, and keeps the first differences of each feature as examples.
     pub(super) fn count(
         &mut self,
         place: Place<'_>,
@@ -184,7 +201,10 @@ impl<'a> Outcomes<'a> {
         let (_, found) = entry.or_insert_with(|| (&feature.definition.name, FeatureFindings::default()));
 
         match outcome {
-            Outcome::Skipped => return found.skipped += 1,
+            Outcome::Skipped => {
+                found.skipped += 1;
+                return;
+            }
             Outcome::Equal => {}
             Outcome::Approximate => found.approximate += 1,
             Outcome::Differing => found.differing += 1,
@@ -205,6 +225,7 @@ impl<'a> Outcomes<'a> {
     }
 }
 
+/// Describes a difference for the user.
 fn example(view: &MapView, place: Place<'_>, pair: Pair<'_>) -> Difference {
     let StreamId(id, entity) = place.stream;
     let entity = match entity.payload() {
@@ -222,8 +243,8 @@ fn example(view: &MapView, place: Place<'_>, pair: Pair<'_>) -> Difference {
     }
 }
 
-/// The type of the entities of a section. Those of the map itself are texts or integers, and keys hold both
-/// as text.
+/// The type by which the entities of a section are shown. For the map itself it is text: its entities are
+/// texts or integers, and keys hold both as text.
 fn entity_kind(view: &MapView, id: MapId) -> Kind {
     let mut sections = view.enricher.iter().flat_map(|enricher| enricher.windows());
     let section = sections.find(|(_, windows)| windows.id == id);

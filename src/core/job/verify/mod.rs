@@ -1,9 +1,13 @@
-//! Verification: the replay and the rebuild, comparing in place of writing.
+//! Verification: the job that checks rolling features for training-serving skew. It changes nothing.
 //!
-//! A feature is used twice: it is served from a live window state, and a model is trained on what the rows
-//! have stored or a backfill computes. The two stages check that these agree. [`rows`] replays the events in
-//! the order in which they became known, and compares each read with the values in its row. [`states`] folds
-//! the events as a rebuild does, and compares the features of the result with those of the live window state.
+//! A feature is used twice: it is served from a live *window state*, the summary of an entity's events, and a
+//! model is trained on what the rows have stored or a backfill computes. The two stages check that these
+//! agree:
+//!
+//! - [`rows`] replays the events in the order in which they became known, as a backfill does, and compares
+//!   each read with the values in its row.
+//! - [`states`] folds the events as a rebuild does, and compares the features of the result with those of the
+//!   live window state.
 //!
 //! Both stages group events into streams by the hash of their entity, so a sample of the entities is a range
 //! of these hashes.
@@ -28,8 +32,8 @@ fn sampled_hashes(pass: &Pass) -> Result<RangeInclusive<u64>> {
     Ok(choose_range(pass.job.id, sample.into()))
 }
 
-/// Cuts the hashes into ranges of this share, and chooses one by the job's id. So all nodes take the same
-/// sample, and successive jobs come to all entities.
+/// Cuts the hashes into ranges that each hold `share` of them, and chooses one by the job's id. So all nodes
+/// take the same sample, and successive jobs eventually cover all entities.
 fn choose_range(job: JobId, share: f64) -> RangeInclusive<u64> {
     let span = (share * u64::MAX as f64) as u64;
     let count = (1.0 / share).ceil() as u64;
@@ -40,8 +44,8 @@ fn choose_range(job: JobId, share: f64) -> RangeInclusive<u64> {
     first..=first + span
 }
 
-/// Reports the partitions of a pass. One report has all findings, which keeps the command small however many
-/// partitions there are.
+/// Reports the partitions of a pass to the catalog. The first report carries the findings of all, which keeps
+/// the catalog's command small however many partitions there are.
 fn report(pass: &Pass, mut parts: Vec<JobPart>, findings: Findings) {
     if let Some(first) = parts.first_mut() {
         first.findings = findings;

@@ -1,4 +1,9 @@
-//! Compares the features that rows have stored with those of a replay.
+//! The first stage of a verification: checks that the features stored in rows are those that a backfill would
+//! compute for them.
+//!
+//! It replays the events of a sample of the entities, in the order in which they became known. The events of
+//! one entity and the reads of its rows form a *stream*. For each read, the recomputed features are compared
+//! with those in the row. Nothing is written: the differences go into the job's report.
 
 use embergrid_base::row::{CORRECTED, RowRef, Scalar};
 use embergrid_catalog::JobPart;
@@ -21,12 +26,14 @@ use crate::{
     partition::Barrier,
 };
 
-/// Compares as many of the open partitions as fit the memory budget.
+/// Verifies as many of the `open` partitions as fit the memory budget, and reports them. A later pass takes
+/// the others.
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
     let mut replay = WindowReplay::of_sample(view.clone(), sampled_hashes(pass)?, pass.budget)?;
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
 
+    // Compare one range of entities at a time, while its streams are in memory.
     let features = feature_columns(view);
     let mut check = RowCheck { outcomes: Outcomes::new(view), slice: TimeSlice::default() };
     loop {
@@ -40,6 +47,7 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
         }
     }
 
+    // Count the rows of each partition for its report, and note how many of them a correction has changed.
     let RowCheck { outcomes, mut slice } = check;
     let mut findings = outcomes.into_findings();
     let schema = replay.schema().clone();
@@ -47,29 +55,34 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     let mut parts = Vec::new();
     for (target, rows) in targets.iter().zip(replay.into_partitions()) {
         // The results are void if the map has changed meanwhile, or an erasure has removed rows that they
-        // quote.
+        // quote. This barrier then fails, and the pass starts over.
         target.barrier(Barrier::Definition).await?;
 
         let mut part = JobPart::new(target.partition);
         for ReplayedRow { record, values } in rows {
-            findings.corrected_rows +=
-                u64::from(!RowRef::trusted(&schema, record.value())?.is_null(corrected));
+            let row = RowRef::trusted(&schema, record.value())?;
+            if !row.is_null(corrected) {
+                findings.corrected_rows += 1;
+            }
             part.count(record.key(), values.transpose().map_err(|error| *error));
             slice.spend(0).await;
         }
         parts.push(part);
     }
+
     report(pass, parts, findings);
     Ok(())
 }
 
+/// The state that the comparisons of all streams share.
 struct RowCheck<'a> {
     outcomes: Outcomes<'a>,
     slice: TimeSlice,
 }
 
 impl<'a> RowCheck<'a> {
-    /// Compares the values that rows have read from a stream, which the replay has folded.
+    /// Compares the stored and the recomputed features of every row that reads from a stream. The replay must
+    /// have folded the stream already.
     async fn compare_stream(
         &mut self,
         replay: &WindowReplay,
@@ -78,10 +91,13 @@ impl<'a> RowCheck<'a> {
         features: &[FeatureColumn<'a>],
         mut times: EventTimes,
     ) -> Result<()> {
-        for (role, at, key, _) in stream.items() {
+        for (role, time, key, _) in stream.items() {
             self.slice.spend(0).await;
+
+            // The times of the events before a read tell whether its values must be exact or may be
+            // approximate.
             let Role::Read(index) = role else {
-                times.add(at.0);
+                times.add(time.0);
                 continue;
             };
 
@@ -96,15 +112,16 @@ impl<'a> RowCheck<'a> {
                     served: known(served, feature.column),
                     recomputed: known(recomputed, feature.column),
                 };
-                self.outcomes.count(place, *feature, pair, feature.compare(pair, &times, at));
+                let outcome = feature.compare(pair, &times, time);
+                self.outcomes.count(place, *feature, pair, outcome);
             }
         }
         Ok(())
     }
 }
 
-/// None if the value is missing: its read was missed or too late, it awaits a backfill, or its window reaches
-/// back to the horizon.
+/// Returns the value of a column, or `None` if it is missing: its read was missed or too late, it awaits a
+/// backfill, or its window reaches back to rows that have expired.
 fn known(row: RowRef<'_>, column: usize) -> Option<Scalar<'_>> {
-    (!row.lacks(column)).then(|| row.value(column))
+    if row.lacks(column) { None } else { Some(row.value(column)) }
 }

@@ -1,9 +1,13 @@
-//! Compares live window states with rebuilt ones, while writes go on.
+//! The second stage of a verification: compares live window states with rebuilt ones, while writes go on.
 //!
-//! A rebuild knows every event of an entity: each is in the rows that it has read, or in its journal
-//! (protocol rule 91). But a live window state is read at a moment of its own. So the job reads the journal
-//! before and after it. The live state has all events of the first reading and some of the second, in their
-//! order; it is right if it equals the rebuilt state at any of those points.
+//! A *window state* is the summary of an entity's events from which its features are served. This stage folds
+//! a new one from the stored rows, as a rebuild does, and compares the features of both. Before it reads the
+//! rows, the primary opens a *journal* of the events that arrive from then on. So every event of the entity
+//! is known: each is in the rows that were read, or in the journal (protocol rule 91).
+//!
+//! But the live state is read at a moment of its own, and the job cannot tell how much of the journal it
+//! includes. So the job reads the journal before and after it. The live state has all events of the first
+//! reading, and a prefix of the second. It is right if it equals the rebuilt state after any such prefix.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -30,12 +34,12 @@ use crate::{
     store::Record,
 };
 
-/// Compares the window states in all open partitions.
+/// Compares the window states in all `open` partitions, and reports those partitions.
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
     let mut features = feature_columns(view);
     features.retain(|_, features| !features.is_empty());
-    let sections = Vec::from_iter(features.keys().copied().filter(|id| *id != view.map.id));
+    let sections: Vec<_> = features.keys().copied().filter(|id| *id != view.map.id).collect();
     let has_own_features = features.contains_key(&view.map.id);
 
     let mut check = StateCheck {
@@ -47,10 +51,10 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
         slice: TimeSlice::default(),
     };
 
-    // The events of a section are in all partitions, and those of the map's own entity in the partition of
-    // its window state.
+    // The events of a section, the windows of another entity, are in all partitions. Those of the map's own
+    // entity are in the partition of its window state, so these are compared one partition at a time.
     if !sections.is_empty() {
-        let all = Vec::from_iter((0..pass.partition_count).map(PartitionId));
+        let all: Vec<_> = (0..pass.partition_count).map(PartitionId).collect();
         check.compare_partitions(open, sections, &all).await?;
     }
     if has_own_features {
@@ -63,9 +67,12 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     Ok(())
 }
 
+/// The state of this stage during one pass.
 struct StateCheck<'a> {
     pass: &'a Pass,
+    /// The sample: the hashes of the window states that are compared.
     hashes: RangeInclusive<u64>,
+    /// The features to compare, by the id of their map or section.
     features: BTreeMap<MapId, Vec<FeatureColumn<'a>>>,
     outcomes: Outcomes<'a>,
     /// The counts of the rows in each open partition.
@@ -78,16 +85,17 @@ struct Rebuilt<'a> {
     id: StreamId,
     plan: &'a Plan,
     state: Record,
-    /// The events of the rows.
+    /// The events that were read from the rows, and from which `state` was folded.
     pulled: Stream,
-    /// The bytes of its journal that `state` has taken into account.
+    /// The bytes of its journal that have been read.
     offset: usize,
+    /// The latest event time among the expired rows, whose events `state` lacks.
     horizon: Option<Timestamp>,
 }
 
 impl<'a> StateCheck<'a> {
-    /// Compares the window states of a map or of its sections in `partitions`, whose events come from the
-    /// rows in `sources`.
+    /// Compares the window states in `partitions` that belong to `ids`, the map or its sections. Their events
+    /// come from the rows in the partitions `sources`.
     async fn compare_partitions(
         &mut self,
         partitions: &[PartitionId],
@@ -95,13 +103,16 @@ impl<'a> StateCheck<'a> {
         sources: &[PartitionId],
     ) -> Result<()> {
         let pass = self.pass;
-        let targets =
-            Vec::from_iter(pass.await_writes(partitions).await?.into_iter().map(|(target, _)| target));
-        let rebuild = Rebuild::new(RebuildScope::new(ids, &[]), false, pass.budget);
+        let targets: Vec<_> =
+            pass.await_writes(partitions).await?.into_iter().map(|(target, _)| target).collect();
+        let is_backfill = false;
+        let rebuild = Rebuild::new(RebuildScope::new(ids, &[]), is_backfill, pass.budget);
         let mut streams = Streams::new(self.hashes.clone(), pass.budget, Order::EventTime);
 
+        // Each iteration takes one range of entities that fits the memory budget.
         while let Some(mut range) = collect_range(pass, &targets, &rebuild, &mut streams).await? {
-            // After the rows were read, so that it covers those that have expired meanwhile.
+            // The horizons are fetched after the rows were read, so that they cover the rows that have
+            // expired meanwhile.
             let mut horizons = Horizons::default();
             for source in sources {
                 horizons.merge(&pass.horizons(*source).await?);
@@ -111,9 +122,15 @@ impl<'a> StateCheck<'a> {
                 let streams = range.streams.remove(&target.partition).unwrap_or_default();
                 self.compare_streams(target, journal, streams, &horizons).await?;
             }
+
+            // Every range reads all rows, so its counts replace the earlier ones. Only open partitions are
+            // reported.
             for part in range.parts {
-                self.parts.entry(part.partition).and_modify(|counted| *counted = part);
+                if let Some(counted) = self.parts.get_mut(&part.partition) {
+                    *counted = part;
+                }
             }
+
             if !streams.begin_next_pass() {
                 break;
             }
@@ -121,6 +138,7 @@ impl<'a> StateCheck<'a> {
         Ok(())
     }
 
+    /// Rebuilds a window state from each stream of one partition, and compares them in batches.
     async fn compare_streams(
         &mut self,
         target: &Target<'_>,
@@ -131,27 +149,35 @@ impl<'a> StateCheck<'a> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         for (id, mut pulled) in streams {
-            let Some((_, plan)) = target.map.plans().find(|(of, _)| *of == id.0) else { continue };
-            let state = fold_stream(&plan.layout, &id.1, &mut pulled, &mut self.slice).await;
+            let StreamId(map, entity) = &id;
+            let Some((_, plan)) = target.map.plans().find(|(plan_id, _)| plan_id == map) else { continue };
+            let horizon = horizons.get(*map);
+            let state = fold_stream(&plan.layout, entity, &mut pulled, &mut self.slice).await;
             bytes += state.size();
-            batch.push(Rebuilt { horizon: horizons.get(id.0), id, plan, state, pulled, offset: 0 });
+            batch.push(Rebuilt { id, plan, state, pulled, offset: 0, horizon });
 
             if batch.len() >= self.pass.batch_rows || bytes >= BATCH_BYTES {
                 self.compare_batch(target, journal, std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }
         }
-        if batch.is_empty() { Ok(()) } else { self.compare_batch(target, journal, batch).await }
+
+        if !batch.is_empty() {
+            self.compare_batch(target, journal, batch).await?;
+        }
+        Ok(())
     }
 
+    /// Reads the live window states of a batch between two readings of the journal, and compares each.
     async fn compare_batch(
         &mut self,
         target: &Target<'_>,
         journal: &Arc<Rebuild>,
         mut batch: Vec<Rebuilt<'_>>,
     ) -> Result<()> {
-        // The reply waits until these events are committed, so the live states have them. Nothing slow
-        // happens until the second reading: the fewer events it has, the fewer ways there are to be right.
+        // The reply waits until the journalled events are committed, so the live states have them. Nothing
+        // slow happens until the second reading: the fewer events it has, the fewer states there are that a
+        // wrong live one could match.
         let before = read_journal(target, journal, &batch).await?;
         let mut live_states = Vec::new();
         for (rebuilt, reading) in batch.iter_mut().zip(&before) {
@@ -173,6 +199,8 @@ impl<'a> StateCheck<'a> {
         Ok(())
     }
 
+    /// Compares the features of one live window state with those of its rebuilt one. `before` and `after` are
+    /// the readings of the journal around the read of `live`.
     async fn compare_state(
         &mut self,
         target: &Target<'_>,
@@ -184,56 +212,62 @@ impl<'a> StateCheck<'a> {
         let Rebuilt { id, plan, state, pulled, horizon, .. } = rebuilt;
         let Some(features) = self.features.get(&id.0) else { return };
         let layout = &*plan.layout;
+
+        // The live state has all `earlier` events. It may have any prefix of the `later` ones.
         let earlier = unseen(&before.events, Some(&pulled), layout);
         let later = unseen(&after.events, None, layout);
 
         // Both states are read at the time of the entity's last event, when its windows hold the most. That
-        // may be a reversal.
+        // event may be the reversal of a label.
         let mut times = EventTimes::new(target.map, horizon.is_some());
         let mut last_time = live.newest();
         for event in pulled.items().map(|(.., event)| event).chain(earlier.iter().chain(&later).copied()) {
             times.add(event.time());
             last_time = last_time.max(Some(event.time()));
         }
-        let Some(at) = last_time.map(Timestamp) else { return };
+        let Some(read_at) = last_time.map(Timestamp) else { return };
 
-        // A series that awaits its backfill is not served yet.
-        let ready = if id.0 == target.map.map.id {
+        // Two kinds of features are left out: those that await their backfill and are not served yet, and
+        // those whose windows reach back to expired rows.
+        let ready_series = if id.0 == target.map.map.id {
             before.ready_series
         } else {
             plan.series_upto(target.map.map.enrichment.ready)
         };
-        let mut served = plan.features(live, ready, at, None);
+        let mut served = plan.features(live, ready_series, read_at, None);
         if let Some(horizon) = horizon {
-            served.remove(plan.incomplete_columns(0..ready, at, horizon));
+            served.remove(plan.incomplete_columns(0..ready_series, read_at, horizon));
         }
+
         let count_unequal = |state: &Record| {
-            let recomputed = plan.features(WindowState(state.value()), ready, at, None);
-            let outcomes = features
+            let recomputed = plan.features(WindowState(state.value()), ready_series, read_at, None);
+            features
                 .iter()
-                .map(|feature| feature.compare(pair(&served, &recomputed, feature.column), &times, at));
-            outcomes.filter(|outcome| matches!(outcome, Outcome::Approximate | Outcome::Differing)).count()
+                .map(|feature| feature.compare(pair(&served, &recomputed, feature.column), &times, read_at))
+                .filter(|outcome| matches!(outcome, Outcome::Approximate | Outcome::Differing))
+                .count()
         };
 
+        // Find the prefix of the later events after which the rebuilt state is nearest to the live one.
         let mut state = fold(layout, &state, earlier, &mut self.slice).await;
-        let mut nearest = (count_unequal(&state), state.clone());
+        let mut fewest_unequal = count_unequal(&state);
+        let mut nearest = state.clone();
         for event in later {
             state = fold(layout, &state, vec![event], &mut self.slice).await;
             let unequal = count_unequal(&state);
-            if unequal < nearest.0 {
-                nearest = (unequal, state.clone());
+            if unequal < fewest_unequal {
+                fewest_unequal = unequal;
+                nearest = state.clone();
             }
         }
 
-        let recomputed = plan.features(WindowState(nearest.1.value()), ready, at, None);
+        // Only the comparison with that state counts.
+        let recomputed = plan.features(WindowState(nearest.value()), ready_series, read_at, None);
+        let place = Place { stream: &id, row: None };
         for feature in features {
             let pair = pair(&served, &recomputed, feature.column);
-            self.outcomes.count(
-                Place { stream: &id, row: None },
-                *feature,
-                pair,
-                feature.compare(pair, &times, at),
-            );
+            let outcome = feature.compare(pair, &times, read_at);
+            self.outcomes.count(place, *feature, pair, outcome);
         }
     }
 }
@@ -242,24 +276,26 @@ fn pair<'a>(served: &'a Features<'_>, recomputed: &'a Features<'_>, column: usiz
     Pair { served: served.get(column), recomputed: recomputed.get(column) }
 }
 
-/// Whether an entity rightly has no live window state, because no timely event can count any of its events.
+/// Whether an entity rightly has no live window state. The primary drops the state of an idle entity, once
+/// its newest event is so old that no timely event can count it.
 fn is_forgotten_as_idle(rebuilt: &Rebuilt<'_>, live: WindowState<'_>, now: Timestamp) -> bool {
     let newest = WindowState(rebuilt.state.value()).newest().unwrap_or(i64::MIN);
     live.newest().is_none() && newest.saturating_add(rebuilt.plan.layout.reach_ms()) <= now.0
 }
 
-/// The journalled events of each window state after its offset; none for one that was forgotten on request.
+/// Reads the journalled events of each window state in a batch, from its offset on. A reading is `None` if a
+/// user has had the entity forgotten.
 async fn read_journal(
     target: &Target<'_>,
     journal: &Arc<Rebuild>,
     batch: &[Rebuilt<'_>],
 ) -> Result<Vec<Option<JournalReading>>> {
-    let position = |Rebuilt { id: StreamId(id, entity), offset, .. }: &Rebuilt<'_>| JournalPosition {
-        id: *id,
-        entity: entity.clone(),
-        offset: *offset,
-    };
-    let positions = batch.iter().map(position).collect();
+    let mut positions = Vec::with_capacity(batch.len());
+    for rebuilt in batch {
+        let StreamId(id, entity) = &rebuilt.id;
+        positions.push(JournalPosition { id: *id, entity: entity.clone(), offset: rebuilt.offset });
+    }
+
     match target.submit(JobWork::ReadJournal(journal.clone(), positions)).await? {
         WorkReply::Journal(readings) => Ok(readings),
         reply => Err(reply.unexpected()),

@@ -1,4 +1,9 @@
-//! Connects the receivers of a worker's links with its backups.
+//! The backups' side of a worker's links: passes the batches that arrive to the replicas of their partitions.
+//!
+//! A link carries the entries of many partitions from the primaries on one worker to their backups on
+//! another. Its `Receiver` keeps track of the stream, and this file makes the calls on the replicas. A backup
+//! that cannot follow *refuses* its partition, which makes the primary detach it from the link (protocol rule
+//! 86).
 
 use embergrid_types::{Now, PartitionId};
 
@@ -9,28 +14,38 @@ use crate::{
 };
 
 impl Worker {
-    /// Takes the records of a batch, then its commit mark, then its stamp.
+    /// Handles a batch: first its records, then its commit mark, then its request for leases.
     pub(super) fn take_batch(&mut self, now: Now, link: usize, mut batch: Batch, effects: &mut Vec<Effect>) {
         if !self.links.all[link].receiver.take(&batch) {
             return;
         }
+
         while !batch.records.is_empty() {
-            match LinkRecord::take(&mut batch.records) {
-                Some((partition, record)) => self.take_record(link, partition, record, effects),
-                None => return self.links.all[link].receiver.break_off(),
-            }
+            let Some((partition, record)) = LinkRecord::take(&mut batch.records) else {
+                // The records after a malformed one are lost, which is a gap in the stream.
+                self.links.all[link].receiver.break_off();
+                return;
+            };
+            self.take_record(link, partition, record, effects);
         }
+
+        // The commit mark says up to which batch the entries may be applied. It does not hold for a partition
+        // that this batch detaches, so the records had to come first.
         self.commit_each(link, effects, |link| link.receiver.next_committed(batch.mark), Core::apply_upto);
+
+        // A stamp asks all attached partitions for a lease. Each backup records its grant before the answer
+        // leaves.
         if batch.stamp_us.is_some() {
             for partition in self.links.all[link].receiver.attached() {
-                if self.with_core(partition, effects, |core, _| core.grant_lease(now)) != Some(true) {
+                let is_granted = self.with_core(partition, effects, |core, _| core.grant_lease(now));
+                if is_granted != Some(true) {
                     self.links.all[link].receiver.refuse(partition);
                 }
             }
         }
     }
 
-    /// Makes an acknowledgement due for the entries that the disk has by now.
+    /// Makes an acknowledgement due for the entries that the backups have logged by now.
     #[inline]
     pub(super) fn note_logged(&mut self, link: usize) {
         self.links.all[link].receiver.note_logged(|partition, seq| {
@@ -38,6 +53,7 @@ impl Worker {
         });
     }
 
+    /// Handles one record of a batch.
     #[inline]
     fn take_record(
         &mut self,
@@ -47,21 +63,30 @@ impl Worker {
         effects: &mut Vec<Effect>,
     ) {
         match record {
+            // The primary has sent this entry before it has heard of the refusal.
             LinkRecord::Entry(_) if self.links.all[link].receiver.is_refused(partition) => {}
             LinkRecord::Entry(entry) => {
                 let seq = entry.position().seq;
-                match self.with_core(partition, effects, |core, _| core.append_packed(entry)) {
-                    Some(true) => self.links.all[link].receiver.push(partition, seq),
-                    _ => self.links.all[link].receiver.refuse(partition),
+                let is_appended = self.with_core(partition, effects, |core, _| core.append_packed(entry));
+                let receiver = &mut self.links.all[link].receiver;
+                if is_appended == Some(true) {
+                    receiver.push(partition, seq);
+                } else {
+                    receiver.refuse(partition);
                 }
             }
             LinkRecord::Attach(attachment) => {
-                match self.core(partition).is_some_and(|core| core.accepts(attachment)) {
-                    true => self.links.all[link].receiver.attach(partition, attachment.after),
-                    false => self.links.all[link].receiver.refuse(partition),
+                let is_accepted = self.core(partition).is_some_and(|core| core.accepts(attachment));
+                let receiver = &mut self.links.all[link].receiver;
+                if is_accepted {
+                    receiver.attach(partition, attachment.after);
+                } else {
+                    receiver.refuse(partition);
                 }
             }
-            LinkRecord::Detach => _ = self.links.all[link].receiver.detach(partition),
+            LinkRecord::Detach => {
+                self.links.all[link].receiver.detach(partition);
+            }
         }
     }
 }

@@ -1,10 +1,14 @@
-//! The entries of a stream beyond its commit mark, as either end remembers them.
+//! The queue in which each end of a link remembers the entries in flight.
+//!
+//! An entry is pushed when it is sent or received, acknowledged when its backup has logged it, and popped
+//! when it is committed. All three happen in the order of the stream.
 
 use std::collections::VecDeque;
 
 /// A queue of entries, oldest first, of which a prefix is acknowledged.
 pub(super) struct AckQueue<T> {
     entries: VecDeque<T>,
+    /// The length of the acknowledged prefix.
     acknowledged: usize,
 }
 
@@ -23,8 +27,9 @@ impl<T> AckQueue<T> {
         self.entries.front()
     }
 
+    /// The oldest entry, if it is acknowledged.
     pub(super) fn oldest_acknowledged(&self) -> Option<&T> {
-        self.oldest().filter(|_| self.acknowledged > 0)
+        if self.acknowledged > 0 { self.oldest() } else { None }
     }
 
     pub(super) fn oldest_unacknowledged(&self) -> Option<&T> {
@@ -33,7 +38,10 @@ impl<T> AckQueue<T> {
 
     /// Acknowledges the next entry, if it meets the condition.
     pub(super) fn acknowledge_if(&mut self, condition: impl FnOnce(&T) -> bool) -> Option<&mut T> {
-        let entry = self.entries.get_mut(self.acknowledged).filter(|entry| condition(entry))?;
+        let entry = self.entries.get_mut(self.acknowledged)?;
+        if !condition(entry) {
+            return None;
+        }
         self.acknowledged += 1;
         Some(entry)
     }
@@ -45,7 +53,7 @@ impl<T> AckQueue<T> {
         Some(entry)
     }
 
-    /// Drops the entries that are not to be kept. It asks once for each.
+    /// Keeps only the entries for which `is_kept` is true. It is called once for each entry, oldest first.
     pub(super) fn retain(&mut self, mut is_kept: impl FnMut(&T) -> bool) {
         let mut kept = 0;
         self.entries.retain(|entry| {
@@ -53,6 +61,7 @@ impl<T> AckQueue<T> {
             if is_kept {
                 kept += 1;
             } else if kept < self.acknowledged {
+                // The dropped entry would be at index `kept`, which is within the acknowledged prefix.
                 self.acknowledged -= 1;
             }
             is_kept

@@ -1,5 +1,12 @@
-//! One stream, at the backups' end: the entries in its batches that are not applied yet, and the
-//! acknowledgement that is due.
+//! The backups' end of a link's stream, which brings the entries of many partitions in numbered batches
+//! (protocol rules 86 to 89).
+//!
+//! The [`Receiver`] takes the batches in order. It remembers the partition and seq of each entry, and
+//! acknowledges a batch once all its entries and all earlier ones are logged. It forgets an entry when the
+//! *commit mark* of a later batch says that it is committed, and may be applied.
+//!
+//! Nothing is retransmitted within a stream. After a gap, the receiver reports the stream as *broken*, and
+//! the sender begins another.
 
 use std::{collections::BTreeSet, mem};
 
@@ -11,21 +18,27 @@ use super::{
     queue::AckQueue,
 };
 
+/// The state of the latest stream from one worker.
 #[derive(Default)]
 pub(super) struct Receiver {
     stream: StreamId,
     /// The last batch that was taken.
     number: u64,
+    /// Whether the stream has had a gap or a malformed record.
     is_broken: bool,
+    /// The partitions that replicate over this stream.
     attached: BTreeSet<PartitionId>,
-    /// The partitions that only the sender takes to be attached.
+    /// The partitions that only the sender takes to be attached. Every acknowledgement lists them, because
+    /// any one may be lost.
     refused: BTreeSet<PartitionId>,
+    /// The entries that are not applied yet. Those that are logged count as acknowledged.
     received: AckQueue<Received>,
+    /// The answer to the last request for leases, until it is sent.
     echo: Option<Echo>,
     is_acknowledgement_due: bool,
 }
 
-/// An entry in a batch.
+/// An entry that has arrived in a batch.
 struct Received {
     batch: u64,
     partition: PartitionId,
@@ -46,25 +59,32 @@ impl Receiver {
         self.attached.iter().copied().collect()
     }
 
-    /// Returns whether a batch is new and leaves no gap. The caller then has to take its records, and to
-    /// grant the leases of its stamp.
+    /// Takes a batch if it is new and leaves no gap, and returns whether it did. The caller then has to
+    /// handle its records, and to grant the leases that its stamp asks for.
     pub(super) fn take(&mut self, batch: &Batch) -> bool {
         if batch.stream > self.stream {
             *self = Receiver { stream: batch.stream, ..Receiver::default() };
         }
+
+        // A batch without records repeats the last number. Its commit mark and its stamp hold whenever it
+        // arrives.
         let has_records = !batch.records.is_empty();
-        if batch.stream < self.stream || (has_records && batch.number <= self.number) {
+        let is_duplicate = has_records && batch.number <= self.number;
+        if batch.stream < self.stream || is_duplicate {
             return false;
         }
-        if self.is_broken
-            || (batch.number - u64::from(has_records) > self.number && !Mutant::IgnoresStreamGaps.is_on())
-        {
+
+        let required_number = if has_records { batch.number - 1 } else { batch.number };
+        let has_gap = required_number > self.number;
+        if self.is_broken || (has_gap && !Mutant::IgnoresStreamGaps.is_on()) {
             self.break_off();
             return false;
         }
+
         self.number = self.number.max(batch.number);
         if let Some(stamp_us) = batch.stamp_us {
-            (self.echo, self.is_acknowledgement_due) = (Some(Echo { batch: batch.number, stamp_us }), true);
+            self.echo = Some(Echo { batch: batch.number, stamp_us });
+            self.is_acknowledgement_due = true;
         }
         true
     }
@@ -79,6 +99,8 @@ impl Receiver {
         };
     }
 
+    /// Attaches a partition whose entries up to `after` have come outside of the link. That entry is queued
+    /// like one of this batch, so the acknowledgement and the commit mark cover those entries too.
     pub(super) fn attach(&mut self, partition: PartitionId, after: Seq) {
         self.attached.insert(partition);
         self.push(partition, after);
@@ -94,13 +116,15 @@ impl Receiver {
         if !self.attached.remove(&partition) {
             return self.refused.remove(&partition);
         }
+
+        // The rest of a batch may have waited for these entries to be logged.
         self.received.retain(|received| received.partition != partition);
-        // The rest of a batch may have waited for it.
         self.is_acknowledgement_due = true;
         true
     }
 
-    /// Detaches a partition, and says so until the sender has detached it too.
+    /// Detaches a partition whose backup cannot follow, and reports that until the sender has detached it
+    /// too.
     pub(super) fn refuse(&mut self, partition: PartitionId) {
         self.detach(partition);
         self.refused.insert(partition);
@@ -111,7 +135,7 @@ impl Receiver {
         self.refused.contains(&partition)
     }
 
-    /// Finds the entries that may be acknowledged by now.
+    /// Makes an acknowledgement due for the entries that are logged by now, up to the first that is not.
     #[inline]
     pub(super) fn note_logged(&mut self, is_logged: impl Fn(PartitionId, Seq) -> bool) {
         while self.received.acknowledge_if(|next| is_logged(next.partition, next.seq)).is_some() {
@@ -127,14 +151,27 @@ impl Receiver {
         Some((oldest.partition, oldest.seq))
     }
 
+    /// The acknowledgement to send, if one is due.
     #[inline]
     pub(super) fn take_acknowledgement(&mut self) -> Option<Acknowledgement> {
-        mem::take(&mut self.is_acknowledgement_due).then(|| Acknowledgement {
+        if !mem::take(&mut self.is_acknowledgement_due) {
+            return None;
+        }
+
+        let upto = if self.is_broken { None } else { Some(self.last_logged_batch()) };
+        Some(Acknowledgement {
             stream: self.stream,
-            upto: (!self.is_broken)
-                .then(|| self.received.oldest_unacknowledged().map_or(self.number, |next| next.batch - 1)),
+            upto,
             echo: self.echo.take(),
             refused: self.refused.iter().copied().collect(),
         })
+    }
+
+    /// The last batch up to which all entries are logged.
+    fn last_logged_batch(&self) -> u64 {
+        match self.received.oldest_unacknowledged() {
+            Some(unlogged) => unlogged.batch - 1,
+            None => self.number,
+        }
     }
 }
