@@ -1,9 +1,14 @@
-//! The times at which the changes of a row's labels became known (protocol rule 67).
+//! The *admission times* of a row's labels: the cluster times at which the grid came to know their changes
+//! (protocol rule 67).
 //!
-//! A bank reports on Friday that a payment was charged back on Monday. The label's own time, Monday, places
-//! it in the windows. But the rows up to Friday were served without it, and a backfill must not show it to
-//! them. So the column [`LABELS_ADMITTED`] has the admission time of each change, in microseconds:
-//! `{"is_fraud":[1772960400000000]}`.
+//! A label is a column, such as `is_fraud`, whose value becomes known after its row was scored. Suppose that
+//! a bank reports on Friday that a payment was charged back on Monday. The label's own time, Monday, places
+//! it in the rolling windows. But the rows up to Friday were scored without it, so a backfill, which replays
+//! the stored rows to compute their features, must not show it to them.
+//!
+//! The hidden column [`LABELS_ADMITTED`] therefore has the admission time of each change, as JSON and in
+//! microseconds: `{"is_fraud":[1772960400000000]}`. A live write gets the present. A row of *history*, an old
+//! row that is loaded from a file, may state these times itself.
 
 use std::collections::BTreeMap;
 
@@ -18,36 +23,43 @@ use embergrid_types::{Error, Result, Timestamp};
 use super::{Labels, Rewrite, Windows};
 use crate::rolling::Event;
 
-/// History may state an admission up to a day before the time of its row or label, which a correction may
-/// have moved. An earlier one most likely has the wrong unit.
+/// History may state an admission up to a day before the time of its row or label, because a correction may
+/// have moved that time. An earlier one most likely has the wrong unit.
 const MAX_EARLY_US: i64 = 86_400_000_000;
 
-/// The value of the column [`LABELS_ADMITTED`], by the names of the labels.
+/// The value of the column [`LABELS_ADMITTED`]: for the name of each label, the admission times of its
+/// changes.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Admissions(BTreeMap<String, Vec<i64>>);
 
 impl Admissions {
-    /// Fails as `invalid` for a malformed value, which only history can bring.
+    /// Parses the column in a row. Fails as `invalid` for a malformed value, which only history can bring.
     pub(super) fn of(row: RowRef<'_>) -> Result<Self> {
         let column = row.schema().column(LABELS_ADMITTED);
-        let Some(text) = column.and_then(|at| row.value(at).as_str()).filter(|text| !text.is_empty()) else {
+        let text = column.and_then(|column| row.value(column).as_str()).unwrap_or_default();
+        if text.is_empty() {
             return Ok(Admissions::default());
-        };
+        }
 
         serde_json::from_str(text).map(Admissions).map_err(|error| {
-            Error::invalid(format!("`{LABELS_ADMITTED}` is malformed at character {}", error.column()))
-                .hint("list when each change of a label became known, in microseconds: `{\"is_fraud\":[1772960400000000]}`")
+            Error::invalid(format!("`{LABELS_ADMITTED}` is malformed at character {}", error.column())).hint(
+                "list when each change of a label became known, in microseconds: \
+                 `{\"is_fraud\":[1772960400000000]}`",
+            )
         })
     }
 
-    /// The admission time of each of a label's `changes`, in ascending order. A change that has none was
-    /// known from its own time on.
+    /// The admission time of each of a label's `changes`, in ascending order. A change without a stored one
+    /// counts as known from its own time on.
     pub(super) fn times(&self, row: RowRef<'_>, label: BoolLabel, changes: &Changes) -> Vec<i64> {
-        let stored = self.0.get(name(row, label)).map_or(&[][..], Vec::as_slice);
+        let stored = self.0.get(name(row, label)).map(Vec::as_slice).unwrap_or_default();
+
         let mut times = Vec::with_capacity(changes.0.len());
         let mut latest_us = i64::MIN;
         for (index, change) in changes.0.iter().enumerate() {
-            latest_us = latest_us.max(stored.get(index).copied().unwrap_or(change.as_micros()));
+            let admitted_us = stored.get(index).copied().unwrap_or(change.as_micros());
+            // No change is known before the one that precedes it.
+            latest_us = latest_us.max(admitted_us);
             times.push(latest_us);
         }
         times
@@ -59,8 +71,8 @@ fn name<'a>(row: RowRef<'a>, label: BoolLabel) -> &'a str {
 }
 
 impl Labels {
-    /// Stores the admission times of the changes that a write makes. `value` is its packed row with the
-    /// labels [settled](Self::apply), and `now_us` is cluster time.
+    /// Stores the admission times of the changes that a write makes. `value` is its packed row after
+    /// [`Labels::apply`], and `now_us` is cluster time.
     ///
     /// # Errors
     /// `invalid` if a row of history states times that are malformed or impossible.
@@ -86,13 +98,17 @@ impl Labels {
         let mut has_changed = write.old.is_none();
         for label in self.bools() {
             let changes = label.stored(row)?;
-            let stored_changes =
-                write.old.map_or(Ok(0), |old| label.stored(old).map(|stored| stored.0.len()))?;
+            let old_change_count = match write.old {
+                Some(old) => label.stored(old)?.0.len(),
+                None => 0,
+            };
             let mut times = before.times(row, label, &changes);
 
-            for (time_us, change) in times.iter_mut().zip(&changes.0).skip(stored_changes) {
+            // A write only appends changes, so those after the old ones are its own.
+            for (time_us, change) in times.iter_mut().zip(&changes.0).skip(old_change_count) {
                 has_changed = true;
-                // Labels that are written before the replay of their row complete its history.
+                // History keeps the time that it states, or else that of the change. So does a label that is
+                // written to a row of history before its replay.
                 if write.is_history || write.is_pending {
                     check_admission(LABELS_ADMITTED, *time_us, *change, now_us)?;
                 } else {
@@ -116,31 +132,34 @@ impl Labels {
 impl Windows {
     /// The admission time of one of a stored row's events for these windows, in microseconds.
     pub fn admitted_us(&self, row: RowRef<'_>, event: Event<'_>) -> Result<i64> {
+        // Unless the windows count a label, the event is the creation of the row.
         let row_us = self.plan.admitted_us(row);
         let Some(label) = self.on else { return Ok(row_us) };
 
         let changes = label.stored(row)?;
         let times = Admissions::of(row)?.times(row, label, &changes);
-        let index = changes.0.iter().position(|change| change.0 == event.time());
-        let change_us = index
-            .map(|index| times[index])
-            .ok_or_else(|| Error::internal("an event is no change of its label"))?;
+        let Some(index) = changes.0.iter().position(|change| change.0 == event.time()) else {
+            return Err(Error::internal("an event is no change of its label"));
+        };
 
         // No label is known before its row.
-        Ok(change_us.max(row_us))
+        Ok(times[index].max(row_us))
     }
 }
 
-/// Refuses an admission time that history states in `column` for a row or a label with this `time`, if it
-/// cannot be right.
+/// Refuses an implausible admission time, which a row of history states in `column`. `time` is that of the
+/// row or of the label's change.
 pub fn check_admission(column: &str, stated_us: i64, time: Timestamp, now_us: i64) -> Result<()> {
-    let fault = if stated_us > now_us.saturating_add(MAX_AHEAD_MS * 1_000).max(time.as_micros()) {
+    let latest_us = now_us.saturating_add(MAX_AHEAD_MS * 1_000).max(time.as_micros());
+    let earliest_us = time.as_micros().saturating_sub(MAX_EARLY_US);
+    let fault = if stated_us > latest_us {
         "in the future".to_owned()
-    } else if stated_us < time.as_micros().saturating_sub(MAX_EARLY_US) {
+    } else if stated_us < earliest_us {
         format!("more than a day before {time}")
     } else {
         return Ok(());
     };
+
     Err(Error::invalid(format!("`{column}` has the time {stated_us}, which is {fault}")).hint(
         "state when the row or the label became known, in microseconds since 1970, or leave the column out",
     ))

@@ -1,4 +1,11 @@
-//! The columns that enrichment adds to a schema, and their types.
+//! Extends the schema of a map with the columns that its enrichment fills, and infers their types.
+//!
+//! The user declares only the columns that clients write. Each *section* of the map's context adds more: one
+//! for each window feature of another entity, or the copies that a lookup takes from another map. Each
+//! computed column adds one, and some hidden columns hold the grid's own bookkeeping.
+//!
+//! This runs when a map is defined or changed. [`Enricher::compile`](super::Enricher::compile) then works on
+//! the finished schema.
 
 use embergrid_base::row::{
     BACKFILL, CONTEXT, CORRECTED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
@@ -19,8 +26,8 @@ use crate::{
     },
 };
 
-/// The schema of a file, which has its rolling features, with the columns of its context and its computed
-/// columns.
+/// Adds the columns of the context and the computed columns to a declared `schema`, which already has those
+/// of its rolling features. `other` finds the maps that it looks up.
 ///
 /// # Errors
 /// `not_found` if a looked-up map does not exist. `invalid` if a column has no type: its expression is wrong,
@@ -33,9 +40,12 @@ pub fn with_columns(
     enrichment: &Enrichment,
     other: OtherMaps<'_, '_>,
 ) -> Result<Schema> {
+    // The types depend on each other: a window over a label may aggregate a computed column, and a computed
+    // column may read a window. So the computed columns take two passes. In this first one, those that read
+    // context fail and are skipped. The second pass reports the real errors.
     let computed: Vec<_> = enrichment.active_computed().collect();
-    // The computed columns that read context fail here. The second pass reports real errors.
     let (readable, _) = with_computed(schema.clone(), key, &computed)?;
+
     let column_of = |feature: &Feature| {
         check_not_enriched(feature, &Scope::feature(&readable, key), enrichment)?;
         feature_column(feature, &readable, key)
@@ -48,6 +58,8 @@ pub fn with_columns(
         };
         columns.extend(added.map_err(|error| error.within(section))?);
     }
+
+    // Add the hidden columns, each only if the map needs it.
     if !columns.is_empty() {
         columns.extend([Column::derived(CONTEXT, Kind::Str), Column::derived(BACKFILL, Kind::I64)]);
     }
@@ -60,11 +72,15 @@ pub fn with_columns(
         columns.push(Column::derived(LABELS_ADMITTED, Kind::Str));
     }
     columns.extend(traced(schema, rolling, enrichment).map(origin_column));
+
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
-    failure.map_or(Ok(schema), Err)
+    match failure {
+        Some(error) => Err(error),
+        None => Ok(schema),
+    }
 }
 
-/// The schema of an event map, with the column that marks corrected rows.
+/// Adds the hidden column of an event map that has the time of a row's latest correction.
 ///
 /// # Errors
 /// `invalid` if the schema has too many columns.
@@ -72,51 +88,63 @@ pub fn with_event_columns(schema: &Schema) -> Result<Schema> {
     extended(schema, vec![Column::derived(CORRECTED, Kind::Timestamp)])
 }
 
-/// The features whose values keep their [origins](crate::rolling::origin). Without other entities, a row's
-/// affinity says it all.
+/// The features that copy a value from another row, like `last`, and keep its
+/// [provenance](crate::rolling::origin) in a hidden column. By that, the erasure of an entity finds the
+/// copies of its values.
 fn traced<'a>(
     schema: &Schema,
     rolling: Option<&'a Rolling>,
     enrichment: &'a Enrichment,
 ) -> impl Iterator<Item = &'a Feature> {
-    let own = rolling.filter(|_| enrichment.windows().next().is_some()).into_iter().flat_map(Rolling::active);
+    // The map's own features copy from rows of the same affinity. If rows have no other entity, that affinity
+    // is all the provenance there is.
+    let has_other_entities = enrichment.windows().next().is_some();
+    let traced_rolling = if has_other_entities { rolling } else { None };
+
+    let own = traced_rolling.into_iter().flat_map(Rolling::active);
     let others = enrichment.windows().flat_map(|windows| windows.active());
     own.filter(|feature| copies_text(feature, schema)).chain(others.filter(|feature| is_copy(feature)))
 }
 
-/// Refuses a feature that reads a context column or one that is computed from it, which the scope does not
-/// have yet.
+/// Refuses a feature that reads a context column, or one that is computed from context. `scope` does not have
+/// those yet, so the error would otherwise call them unknown.
 fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichment) -> Result<()> {
-    let fills = |section: &Section, name: &str| match section {
+    for text in feature.of.iter().chain(&feature.condition) {
+        if let Some(name) = Expr::unknown_column(text, scope)
+            && is_enriched(&name, enrichment)
+        {
+            return Err(filled_by_grid(&name).within(format_args!("rolling feature `{}`", feature.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the column of this name is filled by a section, or is a computed column.
+fn is_enriched(name: &str, enrichment: &Enrichment) -> bool {
+    let is_context = enrichment.active().any(|(_, section)| match section {
         Section::Windows(windows) => windows.active().any(|feature| feature.name == name),
         Section::Lookup(lookup) => lookup.column_names().any(|column| column == name),
-    };
-    let is_enriched = |name: &String| {
-        enrichment.active().any(|(_, section)| fills(section, name))
-            || enrichment.active_computed().any(|computed| computed.name == *name)
-    };
-    let mut unknown =
-        feature.of.iter().chain(&feature.condition).filter_map(|text| Expr::unknown_column(text, scope));
-    match unknown.find(is_enriched) {
-        Some(name) => Err(filled_by_grid(&name).within(format_args!("rolling feature `{}`", feature.name))),
-        None => Ok(()),
-    }
+    });
+    is_context || enrichment.active_computed().any(|computed| computed.name == name)
 }
 
 /// The error for a section that reads a column which clients do not write.
 pub(super) fn filled_by_grid(column: &str) -> Error {
-    Error::invalid(format!("the column `{column}` is filled by the grid"))
-        .hint("a new row and a row of history lack it: read columns that clients write, or with `on` columns that are computed from those")
+    Error::invalid(format!("the column `{column}` is filled by the grid")).hint(
+        "a new row and a row of history lack it: read columns that clients write, \
+         or with `on` columns that are computed from those",
+    )
 }
 
-/// The schema with more derived columns, before its scores.
+/// The schema with more derived columns, which go before its score columns.
 fn extended(schema: &Schema, added: Vec<Column>) -> Result<Schema> {
     let mut columns = schema.columns().to_vec();
-    let scores = columns.iter().take_while(|column| !column.is_score).count();
-    columns.splice(scores..scores, added);
+    let first_score = columns.iter().take_while(|column| !column.is_score).count();
+    columns.splice(first_score..first_score, added);
     Schema::new(schema.id(), columns)
 }
 
+/// The columns that a lookup adds: one that says whether the row was found, and one for each copied column.
 fn lookup_columns(lookup: &Lookup, other: MapShape<'_>) -> Result<Vec<Column>> {
     let mut columns = vec![Column::derived(&lookup.name, Kind::Bool)];
     for name in &lookup.columns {
@@ -126,20 +154,24 @@ fn lookup_columns(lookup: &Lookup, other: MapShape<'_>) -> Result<Vec<Column>> {
     Ok(columns)
 }
 
-/// A column of the other map that a lookup copies, with its index there.
+/// Finds the column `name`, which a lookup copies from the other map, with its index there. Refuses a label,
+/// whose value must not leak into the inputs of a model.
 pub(super) fn copied<'a>(lookup: &Lookup, other: MapShape<'a>, name: &str) -> Result<(usize, &'a Column)> {
     let schema = other.schema.ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to copy", lookup.map))
             .hint("leave out `columns`: the lookup then says whether the key exists")
     })?;
-    let within = |error: Error| error.within(format_args!("in the map `{}`", lookup.map));
-    let at = schema.require(name).map_err(within)?;
-    other.enrichment.check_not_label(schema, at).map_err(within)?;
-    Ok((at, &schema.columns()[at]))
+
+    let in_other_map = |error: Error| error.within(format_args!("in the map `{}`", lookup.map));
+    let index = schema.require(name).map_err(in_other_map)?;
+    other.enrichment.check_not_label(schema, index).map_err(in_other_map)?;
+    Ok((index, &schema.columns()[index]))
 }
 
-/// Adds each computed column after those that it reads, because its type depends on theirs. Skips those that
-/// fail, and returns the first of their errors.
+/// Adds the computed columns to a schema, each after those that it reads, because its type depends on theirs.
+///
+/// A column whose expression is invalid is skipped, and the first such error is returned beside the schema.
+/// Only a cycle makes the whole call fail.
 fn with_computed(
     mut schema: Schema,
     key: Option<KeyKind>,
@@ -147,27 +179,35 @@ fn with_computed(
 ) -> Result<(Schema, Option<Error>)> {
     let mut failure = None;
     let mut has_failed = vec![false; computed.len()];
-    let visited = visit(computed.len(), |at| {
-        let Computed { name, expression, .. } = computed[at];
+
+    // `visit` is a depth-first search. The closure either finishes a column and returns `None`, or returns a
+    // column that it needs first, and is called again after that one.
+    let visited = visit(computed.len(), |index| {
+        let Computed { name, expression, .. } = computed[index];
         let scope = Scope::feature(&schema, key);
-        let unknown = Expr::unknown_column(expression, &scope);
-        let awaited = unknown.and_then(|unknown| computed.iter().position(|other| other.name == unknown));
-        if awaited.is_some_and(|awaited| !has_failed[awaited]) {
-            return awaited;
+        if let Some(unknown) = Expr::unknown_column(expression, &scope)
+            && let Some(needed) = computed.iter().position(|other| other.name == unknown)
+            && !has_failed[needed]
+        {
+            return Some(needed);
         }
-        match kind(expression, &scope).and_then(|kind| extended(&schema, vec![Column::derived(name, kind)])) {
+
+        let column = kind(expression, &scope).map(|kind| Column::derived(name, kind));
+        match column.and_then(|column| extended(&schema, vec![column])) {
             Ok(extended) => schema = extended,
             Err(error) => {
-                has_failed[at] = true;
-                failure.get_or_insert_with(|| error.within(computed[at]));
+                has_failed[index] = true;
+                failure.get_or_insert_with(|| error.within(computed[index]));
             }
         }
         None
     });
+
     visited.map_err(|cycle| cycle_error(&cycle, computed))?;
     Ok((schema, failure))
 }
 
+/// The type of a computed column's expression.
 fn kind(expression: &str, scope: &Scope<'_>) -> Result<Kind> {
     let kind = Expr::parse(expression, scope)?.kind();
     kind.ok_or_else(|| Error::invalid(format!("`{expression}` is always null")))
@@ -175,6 +215,9 @@ fn kind(expression: &str, scope: &Scope<'_>) -> Result<Kind> {
 
 /// The error for computed columns that read each other. `cycle` has indexes into `computed`.
 pub(super) fn cycle_error(cycle: &[usize], computed: &[&Computed]) -> Error {
-    Error::invalid(format!("computed columns form a cycle: {}", format_cycle(cycle, |at| &computed[at].name)))
-        .hint("a computed column cannot read itself, directly or through others")
+    Error::invalid(format!(
+        "computed columns form a cycle: {}",
+        format_cycle(cycle, |index| &computed[index].name)
+    ))
+    .hint("a computed column cannot read itself, directly or through others")
 }

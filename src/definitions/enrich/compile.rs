@@ -1,5 +1,16 @@
-//! Compiles the labels, the context and the computed columns of a map, and checks which columns each of them
-//! reads.
+//! Compiles the labels, the context and the computed columns of a map into an [`Enricher`].
+//!
+//! The context consists of *sections*, each of which reads either the rolling windows of another entity or a
+//! row of another map (a *lookup*). Most of this file checks which columns their expressions read, for two
+//! reasons:
+//!
+//! - A *label*, such as `is_fraud`, becomes known only after its row was scored. If it reached a model's
+//!   inputs, the model would be trained on what it cannot know when it serves. So only windows whose events
+//!   are the changes of a label (those with `on`) may read labels.
+//! - The events and the keys of sections are evaluated when a row is first written, before the grid has
+//!   filled its own columns. So they read only what clients write.
+//!
+//! A section or a feature that the user has removed is *retired*, and keeps its place in the definition.
 
 use std::sync::Arc;
 
@@ -21,16 +32,16 @@ use crate::{
     rolling::feature_inputs,
 };
 
-/// A map as far as enrichment depends on it.
+/// The parts of a map's definition that enrichment depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct MapShape<'a> {
-    /// Its id.
+    /// The map's id.
     pub id: MapId,
-    /// The type of its keys; any type if none.
+    /// The type of its keys, or `None` if it takes keys of any type.
     pub key: Option<KeyKind>,
-    /// Its schema; none for a plain map.
+    /// Its schema, or `None` for a plain map, which has no columns.
     pub schema: Option<&'a Arc<Schema>>,
-    /// Its rolling features.
+    /// The rolling features of its own entity.
     pub rolling: Option<&'a Rolling>,
     /// Its labels, context and computed columns.
     pub enrichment: &'a Enrichment,
@@ -40,33 +51,50 @@ pub struct MapShape<'a> {
 pub type OtherMaps<'f, 'a> = &'f dyn Fn(&str) -> Result<MapShape<'a>>;
 
 impl Enricher {
-    /// Compiles the enrichment of a map whose schema has its columns (see
-    /// [`with_columns`](super::with_columns)); none if it has none.
+    /// Compiles the enrichment of a map, or returns `None` if it has none. The map's schema must already have
+    /// the columns that [`with_columns`](super::with_columns) adds.
     ///
     /// # Errors
     /// `invalid` if an expression, of a rolling feature too, reads a column that it may not read, if an
     /// entity or a key has the wrong type, or if a map cannot be looked up.
     pub fn compile(map: MapShape<'_>, partitions: u16, other: OtherMaps<'_, '_>) -> Result<Option<Enricher>> {
         let enrichment = map.enrichment;
-        let Some(schema) = map.schema.filter(|_| !enrichment.is_empty()) else { return Ok(None) };
+        let Some(schema) = map.schema else { return Ok(None) };
+        if enrichment.is_empty() {
+            return Ok(None);
+        }
+
+        // The computed columns come first, because windows over a label may read them.
         let mut compiler = Compiler { map, schema, computed: ComputedColumns::default() };
         compiler.computed = compiler.computed()?;
-        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), false)?;
+        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), Trigger::NewRow)?;
+        let labels = compiler.labels()?;
+        let sections = compiler.sections(other)?;
+
+        let context = match (schema.column(CONTEXT), schema.column(BACKFILL)) {
+            (Some(status), Some(progress)) => Some(ContextColumns { status, progress }),
+            _ => None,
+        };
         Ok(Some(Enricher {
             map: map.id,
             schema: schema.clone(),
-            labels: compiler.labels()?,
-            sections: compiler.sections(other)?,
+            labels,
+            sections,
             computed: compiler.computed,
-            context: schema
-                .column(CONTEXT)
-                .zip(schema.column(BACKFILL))
-                .map(|(status, progress)| ContextColumns { status, progress }),
+            context,
             deadline_us: u64::from(enrichment.deadline_ms) * 1000,
             progress: Progress { sent: enrichment.level(schema), filled: enrichment.ready },
             partitions,
         }))
     }
+}
+
+/// The occasion of the events that a feature aggregates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    NewRow,
+    /// A label turns true, in a section with `on`.
+    Label,
 }
 
 struct Compiler<'a> {
@@ -77,14 +105,16 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn labels(&self) -> Result<Labels> {
-        let label = |name: &String| {
+        let mut labels = Vec::new();
+        for name in &self.map.enrichment.labels {
             let column = self.schema.require(name)?;
-            Ok(Label { column, dated: BoolLabel::of(self.schema, name) })
-        };
-        self.map.enrichment.labels.iter().map(label).collect::<Result<_>>().map(Labels)
+            labels.push(Label { column, dated: BoolLabel::of(self.schema, name) });
+        }
+        Ok(Labels(labels))
     }
 
     fn sections(&self, other: OtherMaps<'_, '_>) -> Result<Vec<Section>> {
+        // The number of a section is its index here, and is never reused.
         let defined = &self.map.enrichment.sections;
         if defined.len() > MapId::SECTION_NUMBERS {
             return Err(Error::invalid(format!(
@@ -93,9 +123,11 @@ impl Compiler<'_> {
             ))
             .hint("load its rows into a new map"));
         }
+
         let mut sections = Vec::new();
         for (section, number) in defined.iter().zip(0..) {
             let compiled = match section {
+                // Retired windows are compiled too, for the layout of their stored window states.
                 definition::Section::Windows(windows) => self.windows(number, windows),
                 definition::Section::Lookup(lookup) if lookup.is_retired => continue,
                 definition::Section::Lookup(lookup) => {
@@ -108,35 +140,21 @@ impl Compiler<'_> {
     }
 
     fn windows(&self, number: u8, windows: &definition::Windows) -> Result<Section> {
+        // A row is counted for `entity`, and reads the windows of `key`. They differ only with `read_by`, as
+        // when a transfer is counted for its receiver and reads what its sender has received.
         let entity = self.map.column_or_expression(&windows.entity)?;
         let key = self.map.column_or_expression(windows.read_by.as_ref().unwrap_or(&windows.entity))?;
-        // The columns that a retired section has read may be labels by now.
-        if windows.active().next().is_some() {
+
+        // A retired section is not checked, because the columns that it has read may be labels by now.
+        let is_active = windows.active().next().is_some();
+        if is_active {
+            let trigger = if windows.on.is_some() { Trigger::Label } else { Trigger::NewRow };
             self.check_written(entity.columns().chain(key.columns()))?;
-            self.check_features(windows.active(), windows.on.is_some())?;
+            self.check_features(windows.active(), trigger)?;
         }
-        if key_kind(&entity).is_none() {
-            return Err(Error::invalid(format!(
-                "expected an entity of the type str, i64 or bytes, got {}",
-                kind_name(&entity)
-            ))
-            .hint("cast it, for example `cast(zip as bigint)`"));
-        }
-        if key.kind() != entity.kind() {
-            return Err(Error::invalid(format!(
-                "`entity` is {}, but `read_by` is {}",
-                kind_name(&entity),
-                kind_name(&key)
-            ))
-            .hint(
-                "both name the same kind of entity: cast one of them, for example `cast(sender as varchar)`",
-            ));
-        }
-        let label = |name| {
-            BoolLabel::of(self.schema, name)
-                .ok_or_else(|| Error::invalid(format!("`{name}` is not a label of type bool")))
-        };
-        let on = windows.on.as_deref().map(label).transpose()?;
+        check_entity(&entity, &key)?;
+
+        let on = windows.on.as_deref().map(|name| self.bool_label(name)).transpose()?;
         let plan = Arc::new(self.map.section_plan(windows)?);
         let kind = SectionKind::Windows(Windows {
             id: self.map.id.section(number),
@@ -149,48 +167,72 @@ impl Compiler<'_> {
         Ok(Section { number, name: windows.entity.clone(), key, kind })
     }
 
+    fn bool_label(&self, name: &str) -> Result<BoolLabel> {
+        BoolLabel::of(self.schema, name)
+            .ok_or_else(|| Error::invalid(format!("`{name}` is not a label of type bool")))
+    }
+
     fn lookup(&self, number: u8, lookup: &definition::Lookup, other: MapShape<'_>) -> Result<Section> {
         if other.schema.is_some_and(|schema| schema.affinity().is_some()) {
             return Err(Error::invalid(format!("the key of the map `{}` has an affinity", lookup.map))
                 .hint("a lookup finds a row by its key alone: look up a map without an affinity"));
         }
+
         let key = self.map.column_or_expression(&lookup.key)?;
         self.check_written(key.columns())?;
         check_key(&key, lookup, other.key)?;
-        let copy =
-            |name: &String| Ok((copied(lookup, other, name)?.0, self.schema.require(&lookup.copy_of(name))?));
+
         let found = self.schema.require(&lookup.name)?;
+        let mut columns = Vec::with_capacity(lookup.columns.len());
+        for name in &lookup.columns {
+            let (original, _) = copied(lookup, other, name)?;
+            let copy = self.schema.require(&lookup.copy_of(name))?;
+            columns.push((original, copy));
+        }
+
         let kind = SectionKind::Lookup(Lookup {
             map: other.id,
             schema: other.schema.cloned(),
             found,
-            columns: lookup.columns.iter().map(copy).collect::<Result<_>>()?,
+            columns,
             is_static: lookup.is_static,
             level: lookup.revived_at.unwrap_or(self.schema.columns()[found].since()),
         });
         Ok(Section { number, name: lookup.name.clone(), key, kind })
     }
 
+    /// Compiles the computed columns, and sorts them into layers: each comes one layer after the last
+    /// computed column that it reads.
     fn computed(&self) -> Result<ComputedColumns> {
         let computed: Vec<&Computed> = self.map.enrichment.active_computed().collect();
-        let compile = |column: &&Computed| self.computed_column(column).map_err(|error| error.within(column));
-        let compiled = computed.iter().map(compile).collect::<Result<Vec<_>>>()?;
-        let index = |read: usize| compiled.iter().position(|(column, _)| *column == read);
-        let reads: Vec<Vec<usize>> =
-            compiled.iter().map(|(_, expression)| expression.columns().filter_map(index).collect()).collect();
+        let mut compiled = Vec::with_capacity(computed.len());
+        for &column in &computed {
+            compiled.push(self.computed_column(column).map_err(|error| error.within(column))?);
+        }
+
+        // The edges of the dependency graph are indices into `compiled`, and not into the schema.
+        let index_of = |read: usize| compiled.iter().position(|(column, _)| *column == read);
+        let reads: Vec<Vec<usize>> = compiled
+            .iter()
+            .map(|(_, expression)| expression.columns().filter_map(index_of).collect())
+            .collect();
         let depths = depths(&reads).map_err(|cycle| cycle_error(&cycle, &computed))?;
-        let mut layers = vec![Vec::new(); depths.iter().max().map_or(0, |deepest| deepest + 1)];
+
+        let layer_count = depths.iter().max().map_or(0, |deepest| deepest + 1);
+        let mut layers = vec![Vec::new(); layer_count];
         for (column, depth) in compiled.into_iter().zip(depths) {
             layers[depth].push(column);
         }
         Ok(ComputedColumns::new(self.schema, layers))
     }
 
+    /// Compiles one computed column. Returns its index in the schema, and its expression.
     fn computed_column(&self, computed: &Computed) -> Result<(usize, Expr)> {
         let expression = self.parse(&computed.expression)?;
-        for at in expression.columns() {
-            self.map.enrichment.check_not_label(self.schema, at)?;
-            let column = &self.schema.columns()[at];
+        for index in expression.columns() {
+            self.map.enrichment.check_not_label(self.schema, index)?;
+
+            let column = &self.schema.columns()[index];
             if column.is_score || column.is_hidden() {
                 let what = if column.is_score { "a score" } else { "hidden" };
                 return Err(Error::invalid(format!("the column `{}` is {what}", column.name))
@@ -200,29 +242,40 @@ impl Compiler<'_> {
         Ok((self.schema.require(&computed.name)?, expression))
     }
 
-    /// Features whose event is a label may read labels, and columns that are computed from written ones.
-    /// `unseen` may not: it also evaluates the row that is scored.
     fn check_features<'f>(
         &self,
-        mut features: impl Iterator<Item = &'f Feature>,
-        is_on_label: bool,
+        features: impl Iterator<Item = &'f Feature>,
+        trigger: Trigger,
     ) -> Result<()> {
         let labels = self.labels()?;
-        features.try_for_each(|feature| {
-            if is_on_label {
+        for feature in features {
+            if trigger == Trigger::Label {
                 check_reversible(feature)?;
             }
-            let reads_labels = is_on_label && feature.aggregate != Aggregate::Unseen;
-            let is_checked = |at: &usize| !(reads_labels && labels.contains(*at));
-            feature_inputs(feature, self.schema, self.map.key)
-                .map(|inputs| if reads_labels { Vec::from_iter(self.computed.roots(inputs)) } else { inputs })
-                .and_then(|inputs| self.check_written(inputs.into_iter().filter(is_checked)))
-                .and_then(|()| self.check_null_tests(feature, &labels))
-                .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))
-        })
+            self.check_inputs(feature, trigger, &labels)
+                .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
+        }
+        Ok(())
     }
 
-    /// Refuses a test for null of a `bool` label, which an event reads as true or false.
+    /// Refuses a feature that reads a column which its events do not have.
+    fn check_inputs(&self, feature: &Feature, trigger: Trigger, labels: &Labels) -> Result<()> {
+        let inputs = feature_inputs(feature, self.schema, self.map.key)?;
+
+        // The event of a label may also read labels, and columns that are computed from written ones.
+        // `unseen` may not, because it also evaluates its expression on the new row that is being scored.
+        if trigger == Trigger::Label && feature.aggregate != Aggregate::Unseen {
+            let roots = self.computed.roots(inputs);
+            self.check_written(roots.into_iter().filter(|column| !labels.contains(*column)))?;
+        } else {
+            self.check_written(inputs.into_iter())?;
+        }
+
+        self.check_null_tests(feature, labels)
+    }
+
+    /// Refuses a test such as `is_refunded IS NULL`. An event reads a `bool` label as true or false, so the
+    /// test would never hold.
     fn check_null_tests(&self, feature: &Feature, labels: &Labels) -> Result<()> {
         for text in feature.of.iter().chain(&feature.condition) {
             let expression = self.parse(text)?;
@@ -239,12 +292,17 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Refuses columns that have no value yet when a row is first written.
-    fn check_written(&self, mut columns: impl Iterator<Item = usize>) -> Result<()> {
-        columns.try_for_each(|at| match &self.schema.columns()[at] {
-            column if column.is_generated() => Err(filled_by_grid(&column.name)),
-            _ => self.map.enrichment.check_not_label(self.schema, at),
-        })
+    /// Refuses columns that have no value yet when a row is first written: those that the grid fills, and
+    /// labels.
+    fn check_written(&self, columns: impl Iterator<Item = usize>) -> Result<()> {
+        for index in columns {
+            let column = &self.schema.columns()[index];
+            if column.is_generated() {
+                return Err(filled_by_grid(&column.name));
+            }
+            self.map.enrichment.check_not_label(self.schema, index)?;
+        }
+        Ok(())
     }
 
     fn parse(&self, text: &str) -> Result<Expr> {
@@ -252,34 +310,70 @@ impl Compiler<'_> {
     }
 }
 
-/// Refuses an aggregate over labels whose result may rest on any one old label, so that a single reversal
-/// would leave it unknown (protocol rule 94). `last` rests on the newest labels, which are kept individually.
-/// The tiles of labels have no weights for a half-life.
+/// Refuses an aggregate over labels from which a label that is taken back could not be subtracted (protocol
+/// rule 94).
+///
+/// A window keeps only its newest labels individually, and summarizes the older ones. A `max` may rest on any
+/// one old label, so a single reversal would leave it unknown. `last` is allowed, because it rests on the
+/// newest labels. A half-life is not, because the summaries have no weights.
 fn check_reversible(Feature { name, aggregate, arguments, .. }: &Feature) -> Result<()> {
     use Aggregate::{First, Max, Min, Quantile, Sequence};
+
     let aggregate = match (aggregate, arguments) {
         (Min | Max | First | Quantile | Sequence, _) => aggregate.to_string(),
         (_, Arguments::HalfLife(_)) => "half_life".to_owned(),
         _ => return Ok(()),
     };
+
     Err(Error::invalid(format!(
-        "the feature `{name}` cannot use `{aggregate}` in a section with `on`: a label that is taken back could not be subtracted"
+        "the feature `{name}` cannot use `{aggregate}` in a section with `on`: \
+         a label that is taken back could not be subtracted"
     ))
-    .hint("for the time or a value of the latest label, use `last`; for large or small values, use `count` with a `where` such as `amount > 500`, or `mean`"))
+    .hint(
+        "for the time or a value of the latest label, use `last`; for large or small values, \
+         use `count` with a `where` such as `amount > 500`, or `mean`",
+    ))
 }
 
-/// Refuses a key of another type than the other map's. `expected` is none if that map takes keys of any type.
+/// Refuses an `entity` whose values cannot be keys, and a `key` of another type to read its windows by.
+fn check_entity(entity: &Expr, key: &Expr) -> Result<()> {
+    if key_kind(entity).is_none() {
+        return Err(Error::invalid(format!(
+            "expected an entity of the type str, i64 or bytes, got {}",
+            kind_name(entity)
+        ))
+        .hint("cast it, for example `cast(zip as bigint)`"));
+    }
+
+    if key.kind() != entity.kind() {
+        return Err(Error::invalid(format!(
+            "`entity` is {}, but `read_by` is {}",
+            kind_name(entity),
+            kind_name(key)
+        ))
+        .hint("both name the same kind of entity: cast one of them, for example `cast(sender as varchar)`"));
+    }
+    Ok(())
+}
+
+/// Refuses a lookup whose `key` is of another type than the keys of the other map. `expected` is `None` if
+/// that map takes keys of any type.
 fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>) -> Result<()> {
     let Some(expected) = expected else {
         return Err(Error::invalid(format!(
-            "the map `{}` declares no type of key, so the lookup would miss keys that were written as another type",
+            "the map `{}` declares no type of key, \
+             so the lookup would miss keys that were written as another type",
             lookup.map
         ))
-        .hint("create it with a key, such as `key = { name = \"id\", type = \"i64\" }`; a list needs no columns"));
+        .hint(
+            "create it with a key, such as `key = { name = \"id\", type = \"i64\" }`; \
+             a list needs no columns",
+        ));
     };
     if key_kind(key) == Some(expected) {
         return Ok(());
     }
+
     let (expected, hint) = match expected {
         KeyKind::I64 => ("i64", "cast it: `cast(.. as bigint)`"),
         KeyKind::Str => ("str", "cast it: `cast(.. as varchar)`"),
@@ -294,7 +388,7 @@ fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>)
     .hint(hint))
 }
 
-/// None if the values of the expression cannot be keys.
+/// The type of key that an expression gives, or `None` if its values cannot be keys.
 fn key_kind(expression: &Expr) -> Option<KeyKind> {
     match expression.kind()? {
         Kind::I64 => Some(KeyKind::I64),

@@ -1,6 +1,14 @@
-//! Computed columns: expressions over the other columns of a row (protocol rule 68).
+//! Computed columns: stored expressions over the other columns of a row (protocol rule 68).
+//!
+//! Each write evaluates them after its context has been read, and before models score the row. One computed
+//! column may read another, so they are sorted into layers, and the row is repacked after each layer.
+//!
+//! By then, rolling windows may have counted the row, so an expression that fails cannot refuse the write any
+//! more. Its column is flagged as *missing* instead. Unlike a null, that says that a value should be there
+//! and could not be had, which makes decision rules fall back. The flag spreads to every computed column that
+//! reads a missing value.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, slice};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -14,21 +22,23 @@ use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, Source, StepBudget
 /// The computed columns of a map that are not retired.
 #[derive(Debug, Default)]
 pub struct ComputedColumns {
-    /// Columns with their expressions. Those of one layer read only the computed columns of earlier layers.
+    /// The index of each column in the schema, with its expression. The columns of one layer read only the
+    /// computed columns of earlier layers.
     layers: Vec<Vec<(usize, Expr)>>,
-    /// The strict program of each layer.
+    /// The compiled program of each layer, with an entry for each of its columns. It is strict: an entry
+    /// fails if its result depends on a missing value.
     programs: Vec<Program>,
 }
 
 impl ComputedColumns {
     /// Compiles layers of columns.
     pub(super) fn new(schema: &Schema, layers: Vec<Vec<(usize, Expr)>>) -> Self {
-        let expressions =
-            layers.iter().map(|layer| Vec::from_iter(layer.iter().map(|(_, expression)| expression)));
-        ComputedColumns {
-            programs: expressions.map(|layer| Program::strict(schema, &layer)).collect(),
-            layers,
+        let mut programs = Vec::with_capacity(layers.len());
+        for layer in &layers {
+            let expressions: Vec<&Expr> = layer.iter().map(|(_, expression)| expression).collect();
+            programs.push(Program::strict(schema, &expressions));
         }
+        ComputedColumns { layers, programs }
     }
 
     /// Whether there are none.
@@ -47,21 +57,26 @@ impl ComputedColumns {
         schema: &Schema,
         columns: impl IntoIterator<Item = usize>,
     ) -> ComputedColumns {
-        let mut read = BTreeSet::from_iter(columns);
+        // A column reads only earlier layers, so one pass from the last layer finds all indirect inputs.
+        let mut needed: BTreeSet<usize> = columns.into_iter().collect();
         for (column, expression) in self.layers.iter().rev().flatten() {
-            if read.contains(column) {
-                read.extend(expression.columns());
+            if needed.contains(column) {
+                needed.extend(expression.columns());
             }
         }
+
         let mut layers = self.layers.clone();
-        layers.iter_mut().for_each(|layer| layer.retain(|(column, _)| read.contains(column)));
+        for layer in &mut layers {
+            layer.retain(|(column, _)| needed.contains(column));
+        }
         layers.retain(|layer| !layer.is_empty());
         ComputedColumns::new(schema, layers)
     }
 
-    /// Some columns, with the computed ones replaced by the other columns that they are derived from.
+    /// Replaces each computed column among `columns` by the columns that it reads, until no computed one is
+    /// left.
     pub(super) fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
-        let mut roots = BTreeSet::from_iter(columns);
+        let mut roots: BTreeSet<usize> = columns.into_iter().collect();
         for (column, expression) in self.layers.iter().rev().flatten() {
             if roots.remove(column) {
                 roots.extend(expression.columns());
@@ -70,10 +85,14 @@ impl ComputedColumns {
         roots
     }
 
-    /// The packed row with the values of all computed columns. A column whose expression fails, or whose
-    /// value the row cannot hold, is null and missing, and is passed to `failed`. One that reads a missing
-    /// value or makes NaN is missing too, whatever its result. One that exceeds the row's step budget is
-    /// missing and passed to `failed`, even if it gets a value for models.
+    /// Returns the packed row with the values of all computed columns. A column is flagged as missing in
+    /// three cases:
+    ///
+    /// - Its expression fails, or the row cannot hold its value. It is then null, and is passed to `failed`.
+    /// - It reads a missing value or makes NaN. It keeps its result, such as the 0 of `coalesce(x, 0)`, for
+    ///   models to read.
+    /// - It exceeds the row's budget of evaluation steps. It is passed to `failed`, even if it gets a value
+    ///   for models.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -84,34 +103,44 @@ impl ComputedColumns {
         row: &[u8],
         mut failed: impl FnMut(usize),
     ) -> Result<Vec<u8>> {
-        let mut computed = None::<Vec<u8>>;
         let steps = StepBudget::for_row();
-        // A missing column is evaluated again for the value that models get. That must not starve the other
-        // columns.
+        // A missing column is evaluated again for the value that models get. That has a budget of its own, so
+        // that it cannot starve the other columns.
         let substitute_steps = StepBudget::for_row();
+
+        let mut computed: Option<Vec<u8>> = None;
         for (layer, program) in self.layers.iter().zip(&self.programs) {
             let before = computed.as_deref().unwrap_or(row);
             let row = RowRef::trusted(schema, before)?;
-            let rows = [BatchRow::new(row, key, &steps)];
             let substitute = Source::row(row, key, &substitute_steps);
+
+            // A machine runs a program over a batch of rows, one in each lane. Here the batch is one row.
+            let rows = [BatchRow::new(row, key, &steps)];
             let mut machine = Machine::<1>::new(program, &rows);
-            let mut values: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
+
+            let mut cells: SmallVec<[Cell<'_>; 16]> = SmallVec::new();
             for (entry, (column, expression)) in layer.iter().enumerate() {
                 let output = machine.run(entry, LaneMask::all(1));
-                let known = (!machine.has_failed()).then(|| machine.take(output, 0));
-                let is_missing = (known.is_none() || expression.columns().any(|at| row.is_missing(at)))
+                let known = if machine.has_failed() { None } else { Some(machine.take(output, 0)) };
+                let is_missing = (known.is_none() || expression.columns().any(|input| row.is_missing(input)))
                     && !Mutant::ComputedHidesMissing.is_on();
                 let is_out_of_steps = known.is_none() && steps.is_exhausted();
+
+                // If the strict program has no result, try the interpreter, which reads the stored value of a
+                // missing column.
                 let value = known.or_else(|| expression.eval(&substitute).ok());
                 if is_out_of_steps || value.is_none() {
                     failed(*column);
                 }
-                values.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
+                cells.push(Cell { column: *column, value: value.unwrap_or(Value::Null), is_missing });
             }
-            let after = store(schema, before, &values, &mut failed)?;
-            drop(values);
+
+            let after = store(schema, before, &cells, &mut failed)?;
+            // The values may borrow from the row that is replaced now.
+            drop(cells);
             computed = Some(after);
         }
+
         Ok(computed.unwrap_or_else(|| row.to_vec()))
     }
 }
@@ -123,28 +152,36 @@ struct Cell<'a> {
     is_missing: bool,
 }
 
-/// The row with these values. If it cannot hold them all, they are stored one by one, and the rest are
-/// missing.
+/// A copy of the packed row with these cells. One that the row cannot hold is null and missing instead, and
+/// is passed to `failed`.
 fn store(schema: &Schema, row: &[u8], cells: &[Cell<'_>], failed: &mut impl FnMut(usize)) -> Result<Vec<u8>> {
-    with_cells(schema, row, cells).or_else(|_| {
-        cells.iter().try_fold(row.to_vec(), |row, cell| {
-            with_cells(schema, &row, std::slice::from_ref(cell)).or_else(|_| {
+    if let Ok(complete) = with_cells(schema, row, cells) {
+        return Ok(complete);
+    }
+
+    // Some value does not fit, such as a text that makes the row too long. Store them one by one to find it.
+    let mut row = row.to_vec();
+    for cell in cells {
+        row = match with_cells(schema, &row, slice::from_ref(cell)) {
+            Ok(extended) => extended,
+            Err(_) => {
                 failed(cell.column);
-                with_cells(
-                    schema,
-                    &row,
-                    &[Cell { column: cell.column, value: Value::Null, is_missing: true }],
-                )
-            })
-        })
-    })
+                let missing = Cell { column: cell.column, value: Value::Null, is_missing: true };
+                with_cells(schema, &row, &[missing])?
+            }
+        };
+    }
+    Ok(row)
 }
 
+/// A copy of the packed row with all of these cells.
 fn with_cells(schema: &Schema, row: &[u8], cells: &[Cell<'_>]) -> Result<Vec<u8>> {
     let mut editor = Editor::new(schema, row)?;
     for cell in cells {
         editor.set(cell.column, cell.value.scalar())?;
-        editor.mark(cell.is_missing.then_some(cell.column));
+        if cell.is_missing {
+            editor.mark([cell.column]);
+        }
     }
     editor.finish()
 }

@@ -1,4 +1,11 @@
-//! The compiled enrichment of a map, and the hidden columns that say how far it has got with a row.
+//! The compiled enrichment of a map, and the hidden columns that say how much of it a row has.
+//!
+//! Enrichment is what the grid adds to a written row: the times of its *labels* (columns whose values become
+//! known later), its *context* (values from other partitions), and its computed columns. The context is read
+//! in *sections*, each of which is the rolling windows of another entity or a lookup in another map.
+//!
+//! Sections and features can be added to a map that already has rows. Each row therefore stores its
+//! [`Progress`], from which a backfill job knows what the row still lacks.
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,11 +27,12 @@ pub struct Enricher {
     pub schema: Arc<Schema>,
     /// The labels.
     pub labels: Labels,
-    /// The sections, by number. Retired lookups are left out; retired windows stay for their layouts.
+    /// The sections, in the order of their numbers. Lookups that the user has retired are left out. Retired
+    /// windows stay, for the layouts of their stored window states.
     pub sections: Vec<Section>,
     /// The computed columns.
     pub computed: ComputedColumns,
-    /// The hidden columns; none if the map has never had a section.
+    /// The hidden columns, or `None` if the map has never had a section.
     pub context: Option<ContextColumns>,
     /// The longest wait of a write for its reads, and again for the delivery of its events, in microseconds.
     pub deadline_us: u64,
@@ -34,7 +42,7 @@ pub struct Enricher {
     pub(super) partitions: u16,
 }
 
-/// The hidden columns of a map with context.
+/// The indices of the hidden columns of a map with context.
 #[derive(Clone, Copy, Debug)]
 pub struct ContextColumns {
     /// The column of the [`ContextStatus`].
@@ -43,20 +51,23 @@ pub struct ContextColumns {
     pub progress: usize,
 }
 
-/// The parts of a context that a row has, each as the id of the schema that added the last of them (protocol
-/// rule 67). A backfill adds the others.
+/// The parts of the context that a row has (protocol rule 67). A backfill adds the others.
+///
+/// Schema ids rise with each change of the map, so one id stands for everything that was added up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Its events were sent with the series that were added up to here.
+    /// The windows of other entities count the row in the series (aggregated values) that were added up to
+    /// this schema.
     pub sent: SchemaId,
-    /// It has the features that were added up to here.
+    /// The row has the values of the features that were added up to this schema.
     pub filled: SchemaId,
 }
 
 impl Progress {
-    /// The value of its column.
+    /// The value of its column, with `sent` in the high 32 bits and `filled` in the low ones.
     pub fn scalar(self) -> Scalar<'static> {
-        Scalar::I64((u64::from(self.sent.0) << 32 | u64::from(self.filled.0)).cast_signed())
+        let packed = (u64::from(self.sent.0) << 32) | u64::from(self.filled.0);
+        Scalar::I64(packed.cast_signed())
     }
 }
 
@@ -90,11 +101,12 @@ impl Enricher {
         self.sections.iter().find(|section| section.number == number)
     }
 
-    /// The sections that a write reads.
+    /// The sections that a write reads: all that are not retired.
     pub fn active(&self) -> impl Iterator<Item = &Section> {
-        self.sections
-            .iter()
-            .filter(|section| section.windows().is_none_or(|windows| !windows.plan.is_retired()))
+        self.sections.iter().filter(|section| match section.windows() {
+            Some(windows) => !windows.plan.is_retired(),
+            None => true,
+        })
     }
 
     /// The sections of windows that are not retired.
@@ -102,25 +114,27 @@ impl Enricher {
         self.active().filter_map(|section| Some((section, section.windows()?)))
     }
 
-    /// The columns that a context column or a computed column is derived from directly, beside the event time
-    /// and labels. None for any other.
+    /// The columns that a context column or a computed column is directly derived from, apart from the event
+    /// time and labels. Empty for any other column.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+        // A context column depends on the key and the entity of its section, and on what its window
+        // aggregates.
         let sections = self.active().filter(move |section| section.columns().any(|filled| filled == column));
-        let context = sections.flat_map(move |section| {
-            let aggregated =
-                section.windows().into_iter().flat_map(move |windows| windows.plan.sources(column));
-            section
-                .key
-                .columns()
-                .chain(section.entity_columns())
-                .chain(aggregated.filter(|at| !self.labels.contains(*at)))
+        let of_context = sections.flat_map(move |section| {
+            let aggregated = section
+                .windows()
+                .into_iter()
+                .flat_map(move |windows| windows.plan.sources(column))
+                .filter(|input| !self.labels.contains(*input));
+            section.key.columns().chain(section.entity_columns()).chain(aggregated)
         });
+
         let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
-        context.chain(computed.flat_map(|(_, expression)| expression.columns()))
+        of_context.chain(computed.flat_map(|(_, expression)| expression.columns()))
     }
 
-    /// The written columns that its sections of windows read: their entities, and the values and conditions
-    /// of their features.
+    /// The written columns that the sections of windows read: their entities, the event time, and the values
+    /// and conditions of their features.
     pub fn window_inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.windows().flat_map(|(section, windows)| {
             let values = self.computed.roots(windows.plan.inputs());
@@ -128,28 +142,34 @@ impl Enricher {
         })
     }
 
-    /// The partition of a window state, or of a row of another map.
+    /// The partition of an entity's window state, or of a row of another map.
     pub fn partition_of(&self, key: &Key) -> PartitionId {
         partition_of(key, self.partitions)
     }
 
-    /// The status of a row's context; none if the row is older than the context.
+    /// The status of a row's context, or `None` if the row was written before the map had one.
     pub fn status<'a>(&self, row: RowRef<'a>) -> Option<ContextStatus<'a>> {
-        match row.variable_bytes(self.context?.status)? {
-            text if text == ContextStatus::Served.text().as_bytes() => Some(ContextStatus::Served),
-            text => ContextStatus::parse(str::from_utf8(text).ok()?),
+        let text = row.variable_bytes(self.context?.status)?;
+
+        // The usual status needs no parsing.
+        if text == ContextStatus::Served.text().as_bytes() {
+            return Some(ContextStatus::Served);
         }
+        ContextStatus::parse(str::from_utf8(text).ok()?)
     }
 
-    /// The parts of the context that a row has.
+    /// The parts of the context that a row has. This is the inverse of [`Progress::scalar`], and a null
+    /// stands for no parts.
     pub fn progress_of(&self, row: RowRef<'_>) -> Progress {
         let packed = self.context.and_then(|context| row.i64(context.progress)).unwrap_or(0).cast_unsigned();
         Progress { sent: SchemaId((packed >> 32) as u32), filled: SchemaId(packed as u32) }
     }
 
-    /// The events of the creation of a row at `time`, with the series that were added after `added.start` and
-    /// up to `added.end`. An event that no series takes is left out. `failed` gets the column of each feature
-    /// whose `where` fails.
+    /// The events by which the windows of other entities count a new row with the event time `time`.
+    ///
+    /// They cover the series that were added after the schema `added.start`, up to and including `added.end`.
+    /// An event that no such series takes is left out. `failed` gets the column of each feature whose `where`
+    /// fails.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row.
@@ -161,8 +181,14 @@ impl Enricher {
         failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<SectionEvent>> {
         let mut events = Vec::new();
-        for (section, _) in self.windows().filter(|(_, windows)| windows.on.is_none()) {
-            events.extend(section.event(row, time, &added, failed)?);
+        for (section, windows) in self.windows() {
+            // Windows with `on` count the changes of a label, and not new rows.
+            if windows.on.is_some() {
+                continue;
+            }
+            if let Some(event) = section.event(row, time, &added, failed)? {
+                events.push(event);
+            }
         }
         Ok(events)
     }

@@ -1,15 +1,23 @@
-//! PURE: enrichment: the labels, the context and the computed columns of a row (protocol rules 59 to 68).
+//! PURE: enrichment, which is what the grid adds to a written row before a model scores it (protocol rules 59
+//! to 68).
 //!
-//! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: the partitions
-//! exchange the reads and the events of its [`Section`]s.
+//! It has three parts:
 //!
-//! A write passes it in this order:
+//! - *Labels* are columns whose values become known after the row was scored, such as `is_fraud`. The grid
+//!   records when each `bool` label has changed.
+//! - The *context* is the values that a write reads from other partitions. Each such read is a [`Section`]:
+//!   either the rolling windows of another entity, such as a payment's merchant, or a lookup of a row in
+//!   another map.
+//! - *Computed columns* are stored expressions over the other columns of the row.
 //!
-//! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates their changes, and
-//!    [`Labels::record_admissions`] notes when those became known;
-//! 2. [`Enricher::events`], [`Enricher::relabel`] and [`Section::key`] say which window states count the row,
-//!    and which records it reads;
-//! 3. [`Section::read`], at the partition of each record, turns it into values;
+//! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: sending the
+//! reads and the events of its sections is left to the partitions. A write uses it in this order:
+//!
+//! 1. [`Labels::apply`] merges the written labels with those of the stored row, and dates their changes.
+//!    [`Labels::record_admissions`] notes when those changes became known.
+//! 2. [`Enricher::events`] and [`Enricher::relabel`] give the events that the windows of other entities are
+//!    to count, and [`Section::key`] gives the key of the record that each section reads.
+//! 3. [`Section::read`] runs at the partition of each such record, and turns it into column values.
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
 
 mod admissions;

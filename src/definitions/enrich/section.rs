@@ -1,4 +1,15 @@
-//! The sections of a context: each reads one record of another partition.
+//! The compiled sections of a map's *context*, the values that a write reads from other partitions.
+//!
+//! Each section reads one record. For [`Windows`], that is the *window state* of another entity, such as a
+//! payment's merchant: the stored summary of its events, from which rolling features are read. For a
+//! [`Lookup`], it is a row of another map.
+//!
+//! The partition of the written row evaluates [`Section::key`], and asks the partition of that key, which
+//! turns its record into column values with [`Section::read`]. For windows, the row also becomes a
+//! [`SectionEvent`], which the entity's partition adds to its window state.
+//!
+//! A *series* is the part of a window state that covers one aggregated value. Series are ordered by the
+//! schema that added them.
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,7 +31,7 @@ pub struct Section {
     pub name: String,
     /// The expression of the entity that a row reads, or of the key in the other map.
     pub(super) key: Expr,
-    /// What it reads.
+    /// The kind of record that it reads, and the columns that it fills from that.
     pub kind: SectionKind,
 }
 
@@ -39,15 +50,16 @@ pub struct Windows {
     /// The id under which partitions define and change its window states: see [`MapId::section`].
     pub id: MapId,
     /// The expression of the entity that counts a row. It is the section's key, unless the definition has
-    /// `read_by`.
+    /// `read_by`: a transfer may be counted for its receiver, and read the windows of its sender.
     pub(super) entity: Expr,
     /// The features.
     pub plan: Arc<Plan>,
-    /// The label whose changes are the events; none if the event is the creation of the row.
+    /// The label whose changes are the events, or `None` if the event is the creation of the row.
     pub on: Option<BoolLabel>,
     /// The computed columns that its events read.
     pub(super) computed: ComputedColumns,
-    /// The series that were added after rows had expired, each with the latest event time among those rows.
+    /// The index of each series that was added after rows had expired, with its *horizon*: the latest event
+    /// time among those rows. The series lacks their events.
     pub(super) horizons: Vec<(usize, Timestamp)>,
 }
 
@@ -56,13 +68,13 @@ pub struct Windows {
 pub struct Lookup {
     /// The other map.
     pub map: MapId,
-    /// Its schema; none for a plain map.
+    /// Its schema, or `None` for a plain map, of which a lookup only tells whether it has the key.
     pub schema: Option<Arc<Schema>>,
     /// The column that says whether the row was found.
     pub found: usize,
-    /// Columns of the other map, each with the column of its copy.
+    /// Columns of the other map, each with the column of its copy in this one.
     pub columns: Vec<(usize, usize)>,
-    /// Whether old rows may take its values.
+    /// Whether the other map's rows never change, so that a backfill may give old rows their present values.
     pub is_static: bool,
     /// The schema version that added this lookup, re-added it or made it static.
     pub level: SchemaId,
@@ -88,18 +100,18 @@ impl Section {
         }
     }
 
-    /// The columns that are missing in a live read at the time `at`, because their backfill lacked rows that
-    /// their windows count.
+    /// The columns that are missing in a live read for an event at `time`, because their windows reach back
+    /// to a horizon and so would count too little.
     #[inline]
-    pub fn incomplete_columns(&self, at: Timestamp) -> impl Iterator<Item = usize> + '_ {
+    pub fn incomplete_columns(&self, time: Timestamp) -> impl Iterator<Item = usize> + '_ {
         self.windows().into_iter().flat_map(move |Windows { plan, horizons, .. }| {
-            horizons
-                .iter()
-                .flat_map(move |&(series, horizon)| plan.incomplete_columns(series..series + 1, at, horizon))
+            horizons.iter().flat_map(move |&(series, horizon)| {
+                plan.incomplete_columns(series..series + 1, time, horizon)
+            })
         })
     }
 
-    /// Whether it has such columns at any time.
+    /// Whether it can have [incomplete columns](Self::incomplete_columns) at all.
     #[inline]
     pub fn has_horizons(&self) -> bool {
         self.windows().is_some_and(|windows| !windows.horizons.is_empty())
@@ -118,23 +130,21 @@ impl Section {
         }
     }
 
-    /// The columns that it fills.
+    /// The columns that it fills. For a lookup, the one that says whether the row was found comes first.
     #[inline]
     pub fn columns(&self) -> impl ExactSizeIterator<Item = usize> + '_ {
         let len = match &self.kind {
             SectionKind::Windows(windows) => windows.plan.columns.len(),
             SectionKind::Lookup(lookup) => 1 + lookup.columns.len(),
         };
-        (0..len).map(|at| match &self.kind {
-            SectionKind::Windows(windows) => windows.plan.columns[at],
-            SectionKind::Lookup(lookup) => {
-                at.checked_sub(1).map_or(lookup.found, |copy| lookup.columns[copy].1)
-            }
+        (0..len).map(|index| match &self.kind {
+            SectionKind::Windows(windows) => windows.plan.columns[index],
+            SectionKind::Lookup(lookup) if index == 0 => lookup.found,
+            SectionKind::Lookup(lookup) => lookup.columns[index - 1].1,
         })
     }
 
-    /// The key of the record that a row reads; none if its expression is null. An integer entity is spelled
-    /// as an affinity is.
+    /// The key of the record that a row reads, or `None` if its expression is null.
     ///
     /// # Errors
     /// `invalid` if the expression fails on the row, or the key is too long.
@@ -142,20 +152,27 @@ impl Section {
         self.evaluate(&self.key, row)
     }
 
-    /// The key of the window state that counts a row; none for a lookup, and if the entity is null. It is
-    /// spelled as [`key`](Self::key) is, and has the same errors.
+    /// The key of the window state that counts a row. `None` for a lookup, and if the entity is null. The
+    /// errors are those of [`key`](Self::key).
     pub fn entity(&self, row: &Source<'_>) -> Result<Option<Key>> {
-        self.windows().map_or(Ok(None), |windows| self.evaluate(&windows.entity, row))
+        let Some(windows) = self.windows() else { return Ok(None) };
+        self.evaluate(&windows.entity, row)
     }
 
-    fn evaluate(&self, key: &Expr, row: &Source<'_>) -> Result<Option<Key>> {
-        let within = |error: Error| error.within(format_args!("context `{}`", self.name));
-        let key = key.with_scalar(row, |value| match (value, &self.kind) {
+    /// Evaluates the section's key or its entity on a row.
+    fn evaluate(&self, expression: &Expr, row: &Source<'_>) -> Result<Option<Key>> {
+        // A lookup needs a key of the other map's type. The key of a window state is always bytes, with an
+        // integer in decimal, as in an affinity.
+        let evaluated = expression.with_scalar(row, |value| match (value, &self.kind) {
             (Scalar::I64(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None).map(Some),
             (Scalar::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(text), None).map(Some),
             _ => entity_key(value),
         });
-        key.map_err(within)?.map_err(|error| within(error.into()))
+
+        // The outer error is that of the expression, and the inner one is that of the key.
+        let in_section = |error: Error| error.within(format_args!("context `{}`", self.name));
+        let key = evaluated.map_err(in_section)?;
+        key.map_err(|error| in_section(error.into()))
     }
 
     /// Whether it has windows whose events are new rows, and not labels.
@@ -168,13 +185,15 @@ impl Section {
         self.windows().is_some_and(|windows| windows.entity.text() != self.key.text())
     }
 
-    /// The columns that are its [key](Self::key) and its [entity](Self::entity); none for any other
-    /// expression.
+    /// The columns of its [key](Self::key) and of its [entity](Self::entity). Each is `None` unless that
+    /// expression is simply a column.
     pub fn plain_columns(&self) -> [Option<usize>; 2] {
         [self.key.as_column(), self.windows().and_then(|windows| windows.entity.as_column())]
     }
 
-    /// The event of a row for the series in `added`; none if it has no entity, or no series takes it.
+    /// The event of a row for the series that were added after the schema `added.start`, up to and including
+    /// `added.end`. `None` if the row has no entity, or no such series takes it. `failed` gets the column of
+    /// each feature whose `where` fails.
     #[inline]
     pub(super) fn event(
         &self,
@@ -188,6 +207,7 @@ impl Section {
         if series.is_empty() {
             return Ok(None);
         }
+
         let Some(entity) = self.entity(row)? else { return Ok(None) };
         let event = plan.partial_event(row, time, series, failed)?;
         Ok(event.map(|event| SectionEvent { section: self.number, entity, event }))
@@ -205,7 +225,7 @@ impl Section {
 
     /// Whether a row lacks a column that the key is computed from. The section cannot be read then.
     pub fn lacks_key(&self, row: RowRef<'_>) -> bool {
-        self.key.columns().any(|at| row.lacks(at))
+        self.key.columns().any(|column| row.lacks(column))
     }
 
     /// Whether it is a lookup, and the row says that the other map did not have its key.
@@ -215,43 +235,58 @@ impl Section {
 
     /// The values of a row whose key is null: a lookup finds nothing, and all other columns are null.
     pub fn without_key(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
-        let is_found = move |at| matches!(&self.kind, SectionKind::Lookup(lookup) if lookup.found == at);
-        self.columns().map(move |at| (at, if is_found(at) { Scalar::Bool(false) } else { Scalar::Null }))
+        self.columns().map(move |column| match &self.kind {
+            SectionKind::Lookup(lookup) if lookup.found == column => (column, Scalar::Bool(false)),
+            _ => (column, Scalar::Null),
+        })
     }
 
-    /// The values for an event at time `at`, given the value of the record under its key. Missing values are
-    /// left out: window features that were added after `ready`, `unseen` without the row, and columns that a
-    /// looked-up row lacks.
+    /// The values of the section's columns for an event at `time`. `record` is what is stored under the
+    /// section's key, if anything, and `row` is the row that reads it.
     ///
-    /// None if the event is too late for the entity (protocol rule 31), or the record cannot be read.
+    /// Missing values are left out: window features that were added after the schema `ready` and so await
+    /// their backfill, `unseen` without `row`, and columns that a looked-up row lacks.
+    ///
+    /// Returns `None` if the record cannot be read, or if the event is too late: further behind the entity's
+    /// newest one than the window state reaches (protocol rule 31).
     pub fn read<'a>(
         &'a self,
         record: Option<&'a [u8]>,
-        at: Timestamp,
+        time: Timestamp,
         ready: SchemaId,
         row: Option<&Source<'_>>,
     ) -> Option<Features<'a>> {
         match &self.kind {
             SectionKind::Windows(Windows { plan, .. }) => {
+                // An entity without a record has had no events, which is the empty window state.
                 let window_state = WindowState(record.unwrap_or_default());
-                let is_in_time = plan.untimely(window_state, at, at) != Some(Untimely::TooLate);
-                is_in_time.then(|| plan.features(window_state, plan.series_upto(ready), at, row))
+                if plan.untimely(window_state, time, time) == Some(Untimely::TooLate) {
+                    return None;
+                }
+                Some(plan.features(window_state, plan.series_upto(ready), time, row))
             }
-            SectionKind::Lookup(lookup) => {
-                record.map_or_else(|| Some(self.without_key().collect()), |record| lookup.read(record))
-            }
+            SectionKind::Lookup(lookup) => match record {
+                Some(record) => lookup.read(record),
+                None => Some(self.without_key().collect()),
+            },
         }
     }
 }
 
 impl Lookup {
+    /// The values that the lookup copies from a packed row of the other map. `None` if its schema cannot read
+    /// the row.
     fn read<'a>(&'a self, record: &'a [u8]) -> Option<Features<'a>> {
         let mut values = Features::default();
         values.push(self.found, Scalar::Bool(true));
+
         if let Some(schema) = &self.schema {
             let row = RowRef::trusted(schema, record).ok()?;
-            let known = self.columns.iter().filter(|(column, _)| !row.lacks(*column));
-            known.for_each(|&(column, copy)| values.push(copy, row.value(column)));
+            for &(original, copy) in &self.columns {
+                if !row.lacks(original) {
+                    values.push(copy, row.value(original));
+                }
+            }
         }
         Some(values)
     }

@@ -1,4 +1,13 @@
-//! Finds the rows, the window states and the copied values of the entities of an erasure.
+//! Recognizes the data of the entities that an erasure removes from a map.
+//!
+//! The erasure job knows each entity only by its [`Tag`], a hash of its kind and its value. It scans the map,
+//! and asks the [`Eraser`] about three kinds of data:
+//!
+//! - the rows of the entities;
+//! - their *window states*, the stored summaries of their events from which rolling features are read;
+//! - the values that the features `first`, `last` and `sequence` have copied from their rows into other
+//!   window states and other rows. Such a copy carries its *provenance*: the tags of the entities of the row
+//!   that it came from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,43 +27,58 @@ use crate::{
 #[derive(Debug)]
 pub struct Eraser {
     tags: BTreeSet<Tag>,
+    /// The name of each erased kind of entity, with the way to find it in a row.
     selectors: Vec<(String, Selector)>,
-    /// The names for the keys of the window states of the map and of each section.
+    /// For the map and for each of its sections of windows, the kinds of entities whose values are the keys
+    /// of its window states.
     window_keys: BTreeMap<MapId, Vec<String>>,
     copies: Vec<CopyColumn>,
 }
 
-/// The column of a `first`, a `last` or a `sequence`, retired or not.
+/// The column of a `first`, a `last` or a `sequence`. Retired features count too, because old rows still have
+/// their values.
 #[derive(Debug)]
 struct CopyColumn {
     column: usize,
+    /// The hidden column with the provenance of the value, if it has one.
     origin: Option<usize>,
-    /// Whether it copies from rows of the same affinity, which its origin omits.
+    /// Whether it is a feature of the map's own entity. That copies only from rows of the same affinity,
+    /// which its provenance therefore omits.
     is_own: bool,
 }
 
 impl Eraser {
     /// Fails with `invalid` if the map no longer has one of the kinds of entities.
     pub fn compile(map: MapShape<'_>, subjects: &Subjects) -> Result<Self> {
-        let selectors = subjects.kinds.iter().map(|kind| Ok((kind.clone(), Selector::of(map, kind)?)));
-        let mut window_keys = BTreeMap::from([(map.id, Vec::from_iter(map.affinity().map(str::to_owned)))]);
-        for (section, number) in map.enrichment.sections.iter().zip(0..) {
-            window_keys.extend(section.windows().map(|windows| {
-                (map.id.section(number), windows.entity_names().map(str::to_owned).collect())
-            }));
+        let mut selectors = Vec::with_capacity(subjects.kinds.len());
+        for kind in &subjects.kinds {
+            selectors.push((kind.clone(), Selector::of(map, kind)?));
         }
-        let own = map.rolling.into_iter().flat_map(|own| &own.features).map(|feature| (feature, true));
-        let features = own.chain(map.enrichment.features().map(|feature| (feature, false)));
-        let copies = features.filter(|(feature, _)| is_copy(feature)).filter_map(|(feature, is_own)| {
-            let column = map.schema?.column(&feature.name)?;
-            Some(CopyColumn { column, origin: origin_of(map.schema?, column), is_own })
-        });
-        Ok(Eraser {
-            tags: subjects.tags.clone(),
-            selectors: selectors.collect::<Result<_>>()?,
-            window_keys,
-            copies: copies.collect(),
-        })
+
+        // The map's own window states are keyed by its affinity, and those of a section by its entity.
+        let mut window_keys: BTreeMap<MapId, Vec<String>> = BTreeMap::new();
+        window_keys.insert(map.id, map.affinity().into_iter().map(str::to_owned).collect());
+        for (section, number) in map.enrichment.sections.iter().zip(0..) {
+            if let Some(windows) = section.windows() {
+                window_keys
+                    .insert(map.id.section(number), windows.entity_names().map(str::to_owned).collect());
+            }
+        }
+
+        let own_features =
+            map.rolling.into_iter().flat_map(|own| &own.features).map(|feature| (feature, true));
+        let section_features = map.enrichment.features().map(|feature| (feature, false));
+        let mut copies = Vec::new();
+        for (feature, is_own) in own_features.chain(section_features) {
+            if is_copy(feature)
+                && let Some(schema) = map.schema
+                && let Some(column) = schema.column(&feature.name)
+            {
+                copies.push(CopyColumn { column, origin: origin_of(schema, column), is_own });
+            }
+        }
+
+        Ok(Eraser { tags: subjects.tags.clone(), selectors, window_keys, copies })
     }
 
     /// Whether a tag is that of an erased entity.
@@ -62,7 +86,8 @@ impl Eraser {
         self.tags.contains(&tag)
     }
 
-    /// Whether a row belongs to an erased entity. That of a plain map has only its key.
+    /// Whether a row belongs to an erased entity. Without `row`, as in a plain map, only the key and its
+    /// affinity are examined.
     pub fn owns_row(&self, key: &Key, row: Option<RowRef<'_>>) -> bool {
         self.selectors
             .iter()
@@ -73,29 +98,48 @@ impl Eraser {
     /// Whether the window state under a key belongs to an erased entity. `id` is that of the map or of a
     /// section.
     pub fn owns_window_state(&self, id: MapId, key: KeyRef<'_>) -> bool {
-        self.window_keys.get(&id).into_iter().flatten().any(|name| self.erases(Tag::of_key(name, key)))
+        let Some(kinds) = self.window_keys.get(&id) else { return false };
+        kinds.iter().any(|kind| self.erases(Tag::of_key(kind, key)))
     }
 
-    /// The packed tags of the erased entities that a window state has values of; none if
-    /// [erasing](WindowState::erase) leaves it as it is.
+    /// The concatenated tags of the erased entities that a window state has values of. `None` if
+    /// [erasing](WindowState::erase) would leave the state as it is.
     pub fn tags_in(&self, layout: &Layout, state: WindowState<'_>) -> Option<Vec<u8>> {
-        let mut found = BTreeSet::new();
-        let erased = state.erase(layout, &mut |tag| self.erases(tag).then(|| found.insert(tag)).is_some());
-        (erased != state.0).then(|| found.into_iter().flat_map(|tag| tag.0).collect())
+        // Erase a copy of the state, to see which tags it meets.
+        let mut found: BTreeSet<Tag> = BTreeSet::new();
+        let erased = state.erase(layout, &mut |tag| {
+            let is_erased = self.erases(tag);
+            if is_erased {
+                found.insert(tag);
+            }
+            is_erased
+        });
+
+        if erased == state.0 {
+            return None;
+        }
+        Some(found.into_iter().flat_map(|tag| tag.0).collect())
     }
 
-    /// The columns of a row that have copied values of erased entities, and the columns of their origins.
+    /// The columns to clear in a row: those that have copied values of erased entities, each followed by the
+    /// column of its provenance.
     pub fn copies_in(&self, key: &Key, row: RowRef<'_>) -> Vec<usize> {
         let has_erased_affinity = self.owns_row(key, None);
-        let is_erased = |copy: &&CopyColumn| {
-            let origin = copy.origin.and_then(|at| row.variable_bytes(at)).unwrap_or_default();
-            (copy.is_own && has_erased_affinity && !row.is_null(copy.column))
-                || Tag::unpack(origin).any(|tag| self.erases(tag))
-        };
-        self.copies
-            .iter()
-            .filter(is_erased)
-            .flat_map(|copy| std::iter::once(copy.column).chain(copy.origin))
-            .collect()
+
+        let mut columns = Vec::new();
+        for copy in &self.copies {
+            // A row of an erased entity may outlast the job if it is written meanwhile. Its own features may
+            // have copied from the entity's erased rows.
+            let is_from_own_entity = copy.is_own && has_erased_affinity && !row.is_null(copy.column);
+            let origin = copy.origin.and_then(|column| row.variable_bytes(column)).unwrap_or_default();
+
+            if is_from_own_entity || Tag::unpack(origin).any(|tag| self.erases(tag)) {
+                columns.push(copy.column);
+                if let Some(column) = copy.origin {
+                    columns.push(column);
+                }
+            }
+        }
+        columns
     }
 }

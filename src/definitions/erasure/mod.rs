@@ -1,7 +1,9 @@
-//! PURE: what belongs to the entities that an erasure names (protocol rule 95).
+//! PURE: decides which data an erasure removes (protocol rule 95).
 //!
-//! [`Subjects`] holds their hashes, which is all that the catalog learns of them. An [`Eraser`] finds their
-//! rows, their window states and the copies of their values, under one definition of the map.
+//! An erasure is the job that removes some entities, such as a person's card and device, from a map.
+//! [`Subjects`] holds their hashes, which is all that the cluster's catalog learns of them. From those, an
+//! [`Eraser`] recognizes the entities' rows, their window states (the stored summaries behind rolling
+//! features), and the copies of their values in other rows.
 
 mod eraser;
 mod subjects;

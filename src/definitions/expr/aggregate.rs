@@ -1,15 +1,18 @@
-//! The aggregate table: the names and results of aggregate functions, and the form in which a query computes
-//! them.
+//! The aggregate functions of `SELECT`: their names, and the form in which a query computes them.
+//!
+//! The compiler looks the name of a call up in [`TABLE`], which gives its [`Form`], and reduces the call to
+//! an [`Aggregate`]. A query needs fewer functions than there are names: `stddev(x)`, for example, becomes
+//! the square root of a variance.
 
 use super::{Direction, Expr};
 
-/// A call of an aggregate function.
+/// A compiled call of an aggregate function.
 #[derive(Debug)]
 pub struct Aggregate {
     /// The function.
     pub function: AggregateFunction,
-    /// Its argument, with the text of the expression that contains the call. That of `count(*)` is `TRUE`. It
-    /// is null for the rows that `FILTER` excludes.
+    /// The argument, which is `TRUE` for `count(*)`. It is null for the rows that `FILTER` excludes. Its text
+    /// is that of the whole expression that contains the call.
     pub argument: Expr,
     /// Whether equal values count once. The terms of `order` are then the argument itself.
     pub is_distinct: bool,
@@ -40,7 +43,8 @@ pub enum AggregateFunction {
     ApproxQuantile(f64),
     /// An exact quantile of numbers or times.
     Percentile(Percentile),
-    /// The first value in an order of one term, among the rows in which that term is not null.
+    /// The value of the row that sorts first by a single term, as for `arg_min`. Rows in which that term is
+    /// null are skipped.
     First,
     /// The texts in order, with this separator between them.
     Join(Box<str>),
@@ -49,7 +53,7 @@ pub enum AggregateFunction {
 /// The parameters of an exact quantile.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Percentile {
-    /// From 0 to 1.
+    /// The position of the quantile among the sorted values, from 0 to 1.
     pub fraction: f64,
     /// Whether it interpolates between the two nearest values.
     pub is_continuous: bool,
@@ -64,26 +68,30 @@ pub(super) enum Form {
     CountIf,
     Sum,
     Avg,
+    /// `min` or `max`.
     Extreme {
         is_max: bool,
     },
-    /// The extreme of conditions.
+    /// `bool_and` or `bool_or`, which are the minimum and the maximum of a condition.
     Junction {
         is_or: bool,
     },
+    /// The variance, or its square root, the standard deviation.
     Spread {
         is_sample: bool,
         is_root: bool,
     },
     Median,
-    /// Its argument follows `WITHIN GROUP`.
+    /// A quantile that is written `percentile_cont(0.99) WITHIN GROUP (ORDER BY x)`.
     OrderedSet {
         is_continuous: bool,
     },
+    /// A quantile that is written `quantile_cont(x, 0.99)`.
     Quantile {
         is_continuous: bool,
     },
     ApproxQuantile,
+    /// `arg_min` or `arg_max`.
     ArgExtreme {
         is_max: bool,
     },
@@ -93,16 +101,17 @@ pub(super) enum Form {
 /// A row of the aggregate table.
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// The usual name first.
+    /// The names in lower case, with the usual one first.
     pub(super) names: &'static [&'static str],
     pub(super) form: Form,
-    /// A call, as documentation writes it.
+    /// An example of a call, for the documentation.
     pub(super) usage: &'static str,
     /// A description of the result.
     pub(super) gives: &'static str,
 }
 
-/// Every aggregate. A test compares the reference of queries with it.
+/// Every aggregate function. A test checks that the reference documentation of queries agrees with this
+/// table.
 pub(super) const TABLE: &[Entry] = &[
     entry(&["count"], Form::Count, "count(x)", "the number of values; of rows with `*`"),
     entry(
@@ -207,12 +216,13 @@ const fn entry(
     Entry { names, form, usage, gives }
 }
 
-/// Every name, for suggestions.
+/// The names of all aggregates, from which an error message suggests one for a misspelt name.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     TABLE.iter().flat_map(|entry| entry.names).copied()
 }
 
 impl Entry {
+    /// Finds the aggregate with this name, which must be in lower case.
     pub(super) fn named(name: &str) -> Option<&'static Entry> {
         TABLE.iter().find(|entry| entry.names.contains(&name))
     }

@@ -1,4 +1,9 @@
 //! Static analysis of conditions: monotonicity in one column, and partial evaluation.
+//!
+//! A binding can store the reasons for a score, which are the features that have moved it most towards its
+//! adverse end. Unless the user says which end that is, it is inferred from the conditions that select rows:
+//! `score > 0.9` selects high scores. [`Predicate::trend`] finds that direction, and [`Predicate::given`]
+//! tells whether a condition such as `decision = 'decline'` selects the rows of one outcome.
 
 use super::{
     Expr, Predicate, Source, StepBudget, Value,
@@ -6,7 +11,7 @@ use super::{
     eval::test,
     function::Function,
     math::Math,
-    node::{Comparison, Node, Operator},
+    node::{Comparison, Junction, Node, Operator},
 };
 
 /// Monotonicity: how a value moves when one column rises. False is less than true.
@@ -23,7 +28,7 @@ pub enum Trend {
 }
 
 impl Trend {
-    /// The opposite trend, if the condition holds.
+    /// Swaps `Rising` and `Falling` if `is_reversed`.
     pub(crate) fn reversed_if(self, is_reversed: bool) -> Trend {
         match self {
             Trend::Rising if is_reversed => Trend::Falling,
@@ -32,21 +37,28 @@ impl Trend {
         }
     }
 
-    /// The trend of a value that the first true condition chooses, from the trend of each condition and its
-    /// value. A monotonic condition takes rows from the branches after it; the others are ignored.
+    /// The trend of a value that is chosen by the first true condition, as in `CASE`. Each branch has the
+    /// trend of its condition, and its value.
+    ///
+    /// As the column rises, a branch with a rising condition takes rows from the branches after it. That
+    /// raises the result if its value is greater than theirs, and lowers it otherwise. Conditions with an
+    /// unknown trend are ignored.
     pub fn of_branches<T: PartialOrd>(branches: &[(Trend, T)]) -> Trend {
         let mut trend = Trend::Flat;
-        for (at, (condition, value)) in
-            branches.iter().enumerate().filter(|(_, (condition, _))| *condition != Trend::Unknown)
-        {
-            for (_, later) in branches[at..].iter().filter(|(_, later)| later != value) {
-                trend = trend.join(condition.reversed_if(value < later));
+        for (index, (condition, value)) in branches.iter().enumerate() {
+            if *condition == Trend::Unknown {
+                continue;
+            }
+            for (_, later_value) in &branches[index..] {
+                if later_value != value {
+                    trend = trend.join(condition.reversed_if(value < later_value));
+                }
             }
         }
         trend
     }
 
-    /// The trend of a value that rises with both.
+    /// The trend of a value that rises with each of two operands, such as their sum.
     pub fn join(self, other: Trend) -> Trend {
         match (self, other) {
             (Trend::Flat, only) | (only, Trend::Flat) => only,
@@ -57,91 +69,125 @@ impl Trend {
 }
 
 impl Predicate {
-    /// Its monotonicity in a numeric column, assuming that factors without a minus sign, such as amounts, are
-    /// positive.
+    /// The monotonicity of the condition in a numeric column. Factors without a minus sign are assumed to be
+    /// positive, so `score * amount > 100` rises with `score`.
     pub fn trend(&self, column: usize) -> Trend {
         trend(self.0.node(), column)
     }
 
-    /// Its value in every row that has these texts in these columns; none if it is null or depends on more.
+    /// The value that the condition has in every row that has these texts in these columns. `None` if it is
+    /// null, or depends on other values of the row.
     pub fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
-        given(self.0.node(), texts, &Source::group(&[], steps))
+        let no_row = Source::group(&[], steps);
+        given(self.0.node(), texts, &no_row)
     }
 }
 
 impl Expr {
-    /// Whether it has `IS NULL` or `IS NOT NULL` of this column.
+    /// Whether the expression applies `IS NULL` or `IS NOT NULL` to this column.
     pub(crate) fn tests_for_null(&self, column: usize) -> bool {
         self.node().any(|node| matches!(node, Node::IsNull { of, .. } if **of == Node::Column(column)))
     }
 }
 
+/// The monotonicity of `node` in `column`.
 fn trend(node: &Node, column: usize) -> Trend {
-    let of = |operand: &Node| trend(operand, column);
-    let difference = |left: &Node, right: &Node| of(left).join(of(right).reversed_if(true));
-    let operands = || {
-        let mut joined = Trend::Flat;
-        node.each_operand(&mut |operand| joined = joined.join(of(operand)));
-        joined
-    };
     match node {
-        Node::Column(at) if *at == column => Trend::Rising,
+        Node::Column(index) if *index == column => Trend::Rising,
+        // These ask whether there is a value, and not how large it is.
         Node::IsNull { of, .. } if matches!(**of, Node::Column(_)) => Trend::Flat,
         Node::IsMissing(_) => Trend::Flat,
-        Node::And(_) | Node::Or(_) | Node::Coalesce(_) | Node::Try(_) | Node::Extreme { .. } => operands(),
-        Node::Call {
-            function:
-                Function::Cast {
-                    to: Target::Int { .. } | Target::Decimal { .. } | Target::Single | Target::Float,
-                    ..
-                },
-            ..
-        } => operands(),
-        Node::Not(_) | Node::Call { function: Function::Negate, .. } => operands().reversed_if(true),
-        Node::Is { value, negated, .. } => operands().reversed_if(value == negated),
-        Node::Compare { op: Comparison::Greater | Comparison::GreaterOrEqual, left, right } => {
-            difference(left, right)
+
+        // These rise with each of their operands.
+        Node::And(_)
+        | Node::Or(_)
+        | Node::Coalesce(_)
+        | Node::Try(_)
+        | Node::Extreme { .. }
+        | Node::Arithmetic { op: Operator::Add, .. } => operands_trend(node, column),
+        Node::Call { function, of: arguments, .. } if is_rising(function, arguments) => {
+            operands_trend(node, column)
+        }
+
+        Node::Not(_) | Node::Call { function: Function::Negate, .. } => {
+            operands_trend(node, column).reversed_if(true)
+        }
+        // `IS FALSE` and `IS NOT TRUE` reverse the trend of their operand.
+        Node::Is { value, negated, .. } => operands_trend(node, column).reversed_if(value == negated),
+
+        // `a > b` moves as `a - b` does, and `a < b` as `b - a`.
+        Node::Arithmetic { op: Operator::Subtract, left, right, .. }
+        | Node::Compare { op: Comparison::Greater | Comparison::GreaterOrEqual, left, right } => {
+            difference_trend(left, right, column)
         }
         Node::Compare { op: Comparison::Less | Comparison::LessOrEqual, left, right } => {
-            difference(right, left)
+            difference_trend(right, left, column)
         }
-        Node::Arithmetic { op: Operator::Add, .. } => operands(),
-        Node::Arithmetic { op: Operator::Subtract, left, right, .. } => difference(left, right),
+
         Node::Arithmetic { op: Operator::Multiply, left, right, .. } => {
-            of(left).reversed_if(is_negative(right)).join(of(right).reversed_if(is_negative(left)))
+            let through_left = trend(left, column).reversed_if(is_negative(right));
+            let through_right = trend(right, column).reversed_if(is_negative(left));
+            through_left.join(through_right)
         }
         Node::Arithmetic { op: Operator::Divide, left, right, .. } => {
-            of(left).reversed_if(is_negative(right)).join(of(right).reversed_if(!is_negative(left)))
-        }
-        Node::Call { function: Function::Math(function, _), of: arguments, .. }
-            if is_rising(*function, arguments) =>
-        {
-            operands()
+            let through_dividend = trend(left, column).reversed_if(is_negative(right));
+            let through_divisor = trend(right, column).reversed_if(!is_negative(left));
+            through_dividend.join(through_divisor)
         }
         Node::Case { branches, otherwise } => case_trend(branches, otherwise, column),
-        _ if operands() == Trend::Flat => Trend::Flat,
+
+        _ if operands_trend(node, column) == Trend::Flat => Trend::Flat,
         _ => Trend::Unknown,
     }
 }
 
-/// The trend of a `CASE` that has the column either in its conditions, with constant values, or in its values
-/// alone.
+/// The joined trend of all operands of `node`.
+fn operands_trend(node: &Node, column: usize) -> Trend {
+    let mut joined = Trend::Flat;
+    node.each_operand(&mut |operand| joined = joined.join(trend(operand, column)));
+    joined
+}
+
+/// The trend of `left - right`.
+fn difference_trend(left: &Node, right: &Node, column: usize) -> Trend {
+    trend(left, column).join(trend(right, column).reversed_if(true))
+}
+
+/// The trend of a `CASE`. It is known only if no condition depends on the column, or if all results are
+/// constants.
 fn case_trend(branches: &[(Node, Node)], otherwise: &Node, column: usize) -> Trend {
-    let branches = branches.iter().map(|(condition, value)| (trend(condition, column), value));
-    let branches = Vec::from_iter(branches.chain([(Trend::Flat, otherwise)]));
+    let branches: Vec<(Trend, &Node)> = branches
+        .iter()
+        .map(|(condition, result)| (trend(condition, column), result))
+        .chain([(Trend::Flat, otherwise)])
+        .collect();
+
+    // The column does not choose the branch, as in `CASE WHEN is_new THEN 2 * score ELSE score END`.
     if branches.iter().all(|(condition, _)| *condition == Trend::Flat) {
-        return branches.iter().map(|(_, value)| trend(value, column)).fold(Trend::Flat, Trend::join);
+        return branches.iter().map(|(_, result)| trend(result, column)).fold(Trend::Flat, Trend::join);
     }
-    let points = branches.iter().map(|(condition, value)| Some((*condition, constant(value)?)));
-    points.collect::<Option<Vec<_>>>().map_or(Trend::Unknown, |points| Trend::of_branches(&points))
+
+    // The column chooses among constants, as in `CASE WHEN score > 0.9 THEN 2 ELSE 1 END`.
+    let constant_branches: Option<Vec<(Trend, f64)>> =
+        branches.iter().map(|(condition, result)| Some((*condition, constant(result)?))).collect();
+    match constant_branches {
+        Some(branches) => Trend::of_branches(&branches),
+        None => Trend::Unknown,
+    }
 }
 
 /// Whether a function never falls as its first argument rises.
-fn is_rising(function: Math, arguments: &[Node]) -> bool {
+fn is_rising(function: &Function, arguments: &[Node]) -> bool {
     match function {
-        Math::Ceil | Math::Floor | Math::Round | Math::Trunc | Math::Sign => true,
-        Math::Exp | Math::Ln | Math::Log10 | Math::Log2 | Math::Sqrt | Math::Atan | Math::Tanh => true,
-        Math::Power => arguments.last().and_then(constant).is_some_and(|exponent| exponent > 0.0),
+        Function::Cast { to, .. } => {
+            matches!(to, Target::Int { .. } | Target::Decimal { .. } | Target::Single | Target::Float)
+        }
+        Function::Math(math, _) => match math {
+            Math::Ceil | Math::Floor | Math::Round | Math::Trunc | Math::Sign => true,
+            Math::Exp | Math::Ln | Math::Log10 | Math::Log2 | Math::Sqrt | Math::Atan | Math::Tanh => true,
+            Math::Power => arguments.last().and_then(constant).is_some_and(|exponent| exponent > 0.0),
+            _ => false,
+        },
         _ => false,
     }
 }
@@ -158,6 +204,7 @@ fn is_negative(node: &Node) -> bool {
     }
 }
 
+/// The value of a constant number or bool.
 fn constant(node: &Node) -> Option<f64> {
     match node {
         Node::Constant(Value::Bool(value)) => Some(f64::from(*value)),
@@ -166,37 +213,50 @@ fn constant(node: &Node) -> Option<f64> {
     }
 }
 
-/// Kleene logic, in which a term that reads other values is unknown. `no_row` only carries the step budget.
+/// Evaluates a condition of which only the columns in `texts` are known, in three-valued (Kleene) logic: a
+/// term that reads other values is unknown. `no_row` only carries the step budget.
 fn given(node: &Node, texts: &[(usize, &str)], no_row: &Source<'_>) -> Option<bool> {
-    let junction = |terms: &[Node], decisive: bool| {
-        let values = Vec::from_iter(terms.iter().map(|term| given(term, texts, no_row)));
-        if values.contains(&Some(decisive)) {
-            Some(decisive)
-        } else {
-            (!values.contains(&None)).then_some(!decisive)
-        }
-    };
     match node {
-        Node::And(terms) => junction(terms, false),
-        Node::Or(terms) => junction(terms, true),
-        Node::Not(term) => given(term, texts, no_row).map(|value| !value),
+        Node::And(terms) => junction_given(Junction::And, terms, texts, no_row),
+        Node::Or(terms) => junction_given(Junction::Or, terms, texts, no_row),
+        Node::Not(term) => given(term, texts, no_row).map(|truth| !truth),
         term => {
             let mut term = term.clone();
-            if substitute(&mut term, texts) { test(&term, no_row).ok().flatten() } else { None }
+            let is_constant = substitute(&mut term, texts);
+            if is_constant { test(&term, no_row).ok().flatten() } else { None }
         }
     }
 }
 
-/// Replaces columns with their texts. Returns whether the node then reads nothing of a row.
+/// Evaluates `AND` or `OR` as [`given`] does.
+fn junction_given(
+    junction: Junction,
+    terms: &[Node],
+    texts: &[(usize, &str)],
+    no_row: &Source<'_>,
+) -> Option<bool> {
+    let decisive = junction.decisive();
+    let truths: Vec<Option<bool>> = terms.iter().map(|term| given(term, texts, no_row)).collect();
+    if truths.contains(&Some(decisive)) {
+        Some(decisive)
+    } else if truths.contains(&None) {
+        None
+    } else {
+        Some(!decisive)
+    }
+}
+
+/// Replaces the columns in `texts` with constants. Returns whether the node then reads nothing of a row.
 fn substitute(node: &mut Node, texts: &[(usize, &str)]) -> bool {
     if let Some((_, text)) = texts.iter().find(|(column, _)| *node == Node::Column(*column)) {
         *node = Node::Constant(Value::Str((*text).to_owned().into()));
     }
+
     let mut has_operands = false;
-    let mut is_constant = true;
+    let mut operands_are_constant = true;
     node.each_operand_mut(&mut |operand| {
         has_operands = true;
-        is_constant &= substitute(operand, texts);
+        operands_are_constant &= substitute(operand, texts);
     });
-    is_constant && (has_operands || matches!(node, Node::Constant(_)))
+    if has_operands { operands_are_constant } else { matches!(node, Node::Constant(_)) }
 }

@@ -1,4 +1,8 @@
 //! Attachments: the values of a row that a query computes outside of its expressions.
+//!
+//! An expression can only compute on the row itself, but a `SELECT` may also call `predict`, or ask which
+//! model version has scored a row. The compiler collects such uses as [`Attachment`]s, and leaves only their
+//! index in the expression. The query computes their values, and passes them in beside each row.
 
 use embergrid_base::row::Kind;
 use embergrid_types::Result;
@@ -11,22 +15,22 @@ use super::{Expr, node::Node};
 pub enum Attachment {
     /// `__model.BINDING`: the model version with which the binding of this name has scored the row.
     ModelVersion(String),
-    /// A call of `predict`. The condition reads none.
+    /// A call of `predict`. It runs for the rows that satisfy `WHERE`, so that clause cannot read it.
     Prediction(Prediction),
 }
 
 /// A call of `predict`.
 #[derive(Debug)]
 pub struct Prediction {
-    /// `name@alias`, `name@1`, or `name` for the highest version.
+    /// The model: `name@alias`, `name@1`, or `name` for the highest version.
     pub model: String,
-    /// The output, as a binding names it.
+    /// The output of the model, named as in a binding: `prediction` or `probabilities.fraud`.
     pub output: String,
     /// The name and the value of each feature.
     pub features: Vec<(String, Expr)>,
 }
 
-/// The position of a call in its statement.
+/// The position of a call in the text of its statement, which identifies the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallSite {
     pub(super) line: u64,
@@ -48,19 +52,23 @@ pub trait Models {
 impl Attachment {
     /// The features of a prediction that are neither columns nor constants.
     pub fn computed_features(&self) -> impl Iterator<Item = &Expr> {
-        let features =
-            if let Attachment::Prediction(prediction) = self { &prediction.features[..] } else { &[] };
+        let features: &[(String, Expr)] = match self {
+            Attachment::Prediction(prediction) => &prediction.features,
+            Attachment::ModelVersion(_) => &[],
+        };
         features
             .iter()
             .map(|(_, value)| value)
             .filter(|value| !matches!(value.node(), Node::Column(_) | Node::Constant(_)))
     }
 
+    /// Whether both give the same value for every row, so that a statement needs to compute only one.
     pub(super) fn is_same(&self, other: &Attachment) -> bool {
         match (self, other) {
             (Attachment::ModelVersion(a), Attachment::ModelVersion(b)) => a == b,
             (Attachment::Prediction(a), Attachment::Prediction(b)) => {
-                (&a.model, &a.output) == (&b.model, &b.output)
+                a.model == b.model
+                    && a.output == b.output
                     && a.features.iter().zip(&b.features).all(|((_, a), (_, b))| a.node() == b.node())
             }
             _ => false,

@@ -1,7 +1,9 @@
-//! Binds the parameters of a condition or an update.
+//! Binds the parameters of a condition or an update: `amount > :min` becomes `amount > (100)`.
 //!
-//! Those are stored, forwarded and compared as text, so their parameters become literals at the node that is
-//! asked. A statement keeps its parameters as values, which may be far longer. Both mean the same.
+//! Conditions and updates are stored, forwarded and compared as text. So the node that receives the request
+//! replaces each placeholder with a literal, and the rest of the system never sees a parameter. A `SELECT`
+//! statement instead keeps its parameters as values, which may be far longer than a text may be. A parameter
+//! has the same meaning either way.
 
 use std::{borrow::Cow, fmt::Write};
 
@@ -17,8 +19,8 @@ use super::{
     parse::tokens,
 };
 
-/// Replaces each placeholder with the literal of its parameter. A text without parameters is returned as it
-/// is.
+/// Replaces each placeholder with the literal of its parameter. If there are no parameters, the text is
+/// returned as it is.
 ///
 /// # Errors
 /// `invalid` if the text is malformed, a placeholder has no parameter, or the result exceeds the limits of an
@@ -28,19 +30,26 @@ pub fn bind<'t>(text: &'t str, parameters: &Parameters) -> Result<Cow<'t, str>> 
         return Ok(Cow::Borrowed(text));
     }
     parameters.check()?;
+
+    // Only the tokenizer can tell a placeholder from the same characters within quotes or a comment.
     let mut tokens = tokens(text)?;
     tokens.retain(|next| !matches!(next.token, Token::Whitespace(_)));
+
     let mut bound = String::new();
     let mut rest = Unread { text, at: Location::new(1, 1) };
-    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+    for (index, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         let Token::Placeholder(placeholder) = token else { continue };
         let parameter = find(parameters, placeholder, span.start)?;
+
+        // Copy the text before the placeholder, and skip the placeholder itself.
         bound.push_str(rest.take_until(span.start));
         rest.take_until(span.end);
-        if is_whole_list(&tokens, at) {
+
+        if is_whole_list(&tokens, index) {
             push_list(&mut bound, parameter.elements())?;
         } else {
-            // In parentheses, a literal neither joins the token before it nor passes for a name.
+            // Without parentheses, the value -1 would turn `a -:x` into the comment `a --1`, and a text in
+            // `SET :x = 1` would be read as the name of a column.
             bound.push('(');
             push_literal(&mut bound, parameter)
                 .map_err(|error| error.within(format_args!("`{placeholder}`")))?;
@@ -48,18 +57,22 @@ pub fn bind<'t>(text: &'t str, parameters: &Parameters) -> Result<Cow<'t, str>> 
         }
         check_length(&bound)?;
     }
+
     bound.push_str(rest.text);
-    check_length(&bound).map(|()| Cow::Owned(bound))
+    check_length(&bound)?;
+    Ok(Cow::Owned(bound))
 }
 
-/// The rest of a text, and the position of its first character.
+/// The part of a text that has not been copied yet.
 struct Unread<'t> {
     text: &'t str,
+    /// The position of its first character in the whole text.
     at: Location,
 }
 
 impl<'t> Unread<'t> {
-    /// Takes the text before a position of the tokenizer, which counts lines and characters.
+    /// Takes the text before `end`. The tokenizer gives positions as lines and characters, not as byte
+    /// offsets, so this has to count them.
     fn take_until(&mut self, end: Location) -> &'t str {
         let mut chars = self.text.chars();
         while self.at < end
@@ -70,31 +83,36 @@ impl<'t> Unread<'t> {
                 _ => Location::new(self.at.line, self.at.column + 1),
             };
         }
-        let taken;
-        (taken, self.text) = self.text.split_at(self.text.len() - chars.as_str().len());
+
+        let taken_bytes = self.text.len() - chars.as_str().len();
+        let (taken, rest) = self.text.split_at(taken_bytes);
+        self.text = rest;
         taken
     }
 }
 
-/// Whether the token at `at` is the `x` of `IN (x)`.
-fn is_whole_list(tokens: &[TokenWithSpan], at: usize) -> bool {
-    let Some([before, open, _, close]) = at.checked_sub(2).and_then(|start| tokens[start..].first_chunk())
-    else {
-        return false;
-    };
+/// Whether the token at `index` is the `x` of `IN (x)`, where a parameter may stand for a whole list.
+fn is_whole_list(tokens: &[TokenWithSpan], index: usize) -> bool {
+    let Some(start) = index.checked_sub(2) else { return false };
+    let [before, open, _, close, ..] = &tokens[start..] else { return false };
     matches!(&before.token, Token::Word(word) if word.keyword == Keyword::IN)
-        && (&open.token, &close.token) == (&Token::LParen, &Token::RParen)
+        && open.token == Token::LParen
+        && close.token == Token::RParen
 }
 
+/// Appends the literals of `values`, separated by commas.
 fn push_list(bound: &mut String, values: &[Parameter]) -> Result<()> {
-    for (at, value) in values.iter().enumerate() {
-        bound.extend((at > 0).then_some(','));
+    for (index, value) in values.iter().enumerate() {
+        if index > 0 {
+            bound.push(',');
+        }
         push_literal(bound, value)?;
         check_length(bound)?;
     }
     Ok(())
 }
 
+/// Appends SQL that has the value of `parameter`.
 fn push_literal(bound: &mut String, parameter: &Parameter) -> Result<()> {
     // Writing to a string cannot fail.
     let _ = match parameter {
@@ -102,14 +120,15 @@ fn push_literal(bound: &mut String, parameter: &Parameter) -> Result<()> {
         Parameter::Bool(value) => write!(bound, "{value}"),
         Parameter::Int(number) => write!(bound, "{number}"),
         Parameter::Float(number) if number.is_finite() => bound.write_str(&float_literal(*number)),
+        // Infinity and NaN have no literals.
         Parameter::Float(number) => write!(bound, "CAST('{number}' AS DOUBLE)"),
         Parameter::Str(text) => write!(bound, "'{}'", text.replace('\'', "''")),
         Parameter::Bytes(bytes) => write!(bound, "X'{}'", to_hex(bytes)),
         Parameter::Timestamp(at) => write!(bound, "TIMESTAMPTZ '{at}'"),
         Parameter::Interval(ms @ ..0) => write!(bound, "-INTERVAL '{} milliseconds'", ms.unsigned_abs()),
         Parameter::Interval(ms) => write!(bound, "INTERVAL '{ms} milliseconds'"),
-        // One token, and 8 bytes for each element: as `[..]`, a vector of 1,536 would exceed both limits of
-        // an expression.
+        // This form takes one token for all elements, and 8 characters for each. Written as `[..]`, a vector
+        // of 1,536 elements would exceed the limits on both the tokens and the length of an expression.
         Parameter::Vector(_) | Parameter::List(_) => {
             write!(bound, "to_vector(X'{}')", to_hex(&vector_of(parameter)?))
         }

@@ -1,4 +1,9 @@
-//! Dates in expressions: `EXTRACT`, `AT TIME ZONE` and the arithmetic of months.
+//! Calendar operations on timestamps: `EXTRACT`, `AT TIME ZONE` and the arithmetic of months.
+//!
+//! A [`Timestamp`] counts milliseconds since 1970. It stands for an *instant* (SQL's `TIMESTAMPTZ`), or for
+//! the *reading* of a local clock (SQL's `TIMESTAMP`), which is stored as if that clock showed UTC. Times
+//! must lie in the years 1 to 9999. Time zones come from the database that is bundled with jiff, and not from
+//! the system's.
 
 use embergrid_types::Timestamp;
 use jiff::{
@@ -19,7 +24,7 @@ pub(super) const DAY_MS: i64 = 86_400_000;
 pub(super) const CYCLE_MS: i64 = 146_097 * DAY_MS;
 pub(super) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 pub(super) const ZONE_HINT: &str = "zones have their IANA names, as 'Europe/Paris'";
-/// The steps to find a time zone by its name.
+/// The cost of finding a time zone by its name, in steps of the budget that bounds the work for a row.
 const ZONE_STEPS: usize = 300;
 pub(super) const OUT_OF_RANGE: Fault =
     Fault::Argument(&("a time is outside of the years 1 to 9999", "check the units of its arithmetic"));
@@ -35,7 +40,8 @@ pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, F
     zone(name).ok_or(Fault::Argument(&("a text is not a time zone", ZONE_HINT)))
 }
 
-/// Passes a zone to `compute`: the one that is `known` from compilation, or else the one that the row names.
+/// Calls `compute` with a time zone: the `known` one, if the compiler has resolved a constant name, or else
+/// the one that the row gives as `name`.
 pub(super) fn in_zone<T>(
     known: Option<&TimeZone>,
     name: &str,
@@ -48,51 +54,65 @@ pub(super) fn in_zone<T>(
     }
 }
 
-/// Refuses a time that no column could hold.
-pub(super) fn in_range(at: Timestamp) -> Result<Timestamp, Fault> {
-    if at.is_in_range() { Ok(at) } else { Err(OUT_OF_RANGE) }
+/// Refuses a time outside of the years 1 to 9999, which no column could hold.
+pub(super) fn in_range(time: Timestamp) -> Result<Timestamp, Fault> {
+    if time.is_in_range() { Ok(time) } else { Err(OUT_OF_RANGE) }
 }
 
-/// The date and time in UTC.
-pub(super) fn civil(at: Timestamp) -> Result<DateTime, Fault> {
-    EPOCH.checked_add(SignedDuration::from_millis(at.0)).ok().filter(|_| at.is_in_range()).ok_or(OUT_OF_RANGE)
+/// The date and the time of day of a timestamp, in UTC.
+pub(super) fn civil(time: Timestamp) -> Result<DateTime, Fault> {
+    in_range(time)?;
+    EPOCH.checked_add(SignedDuration::from_millis(time.0)).map_err(|_| OUT_OF_RANGE)
 }
 
-/// Shifts a time by months, in UTC. A day that the new month lacks becomes its last.
-pub(super) fn add_months(at: Timestamp, months: i64) -> Result<Timestamp, Fault> {
-    let start = civil(at)?;
-    let shifted =
-        Span::new().try_months(months).and_then(|span| start.checked_add(span)).map_err(|_| OUT_OF_RANGE)?;
+/// Shifts a time by months, in UTC. A day that the new month lacks becomes its last: March 31 plus one month
+/// is April 30.
+pub(super) fn add_months(time: Timestamp, months: i64) -> Result<Timestamp, Fault> {
+    let start = civil(time)?;
+    let span = Span::new().try_months(months).map_err(|_| OUT_OF_RANGE)?;
+    let shifted = start.checked_add(span).map_err(|_| OUT_OF_RANGE)?;
     in_range(Timestamp(shifted.duration_since(EPOCH).as_millis() as i64))
 }
 
-/// Converts an instant to the reading of clocks in `zone`, or back if `is_local`. A reading that is skipped
-/// or repeated when clocks change gives the later instant.
-pub(super) fn at_time_zone(at: Timestamp, zone: &TimeZone, is_local: bool) -> Result<Timestamp, Fault> {
-    let reading = civil(at)?;
-    let offset = if is_local {
-        let (AmbiguousOffset::Unambiguous { offset }
-        | AmbiguousOffset::Gap { before: offset, .. }
-        | AmbiguousOffset::Fold { after: offset, .. }) = zone.to_ambiguous_timestamp(reading).offset();
-        -offset
-    } else {
-        // The instants of jiff end on 9999-12-30.
-        zone.to_offset(jiff::Timestamp::from_second(at.0.div_euclid(1_000)).unwrap_or(jiff::Timestamp::MAX))
-    };
-    in_range(Timestamp(at.0 + i64::from(offset.seconds()) * 1_000))
+/// `time AT TIME ZONE zone`. SQL uses it for both directions: `is_local` says that `time` is a reading.
+pub(super) fn at_time_zone(time: Timestamp, zone: &TimeZone, is_local: bool) -> Result<Timestamp, Fault> {
+    if is_local { to_instant(time, zone) } else { to_reading(time, zone) }
 }
 
-/// A part of a timestamp.
+/// The reading of the clocks in `zone` at an instant.
+pub(super) fn to_reading(instant: Timestamp, zone: &TimeZone) -> Result<Timestamp, Fault> {
+    in_range(instant)?;
+    // The instants of jiff end on 9999-12-30. Later ones take the offset of its last.
+    let seconds = instant.0.div_euclid(1_000);
+    let offset = zone.to_offset(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX));
+    in_range(Timestamp(instant.0 + i64::from(offset.seconds()) * 1_000))
+}
+
+/// The instant at which the clocks in `zone` show a reading.
+pub(super) fn to_instant(reading: Timestamp, zone: &TimeZone) -> Result<Timestamp, Fault> {
+    // When clocks change, a reading may be skipped (a gap) or repeated (a fold). Of the two offsets, take the
+    // one that gives the later instant.
+    let offset = match zone.to_ambiguous_timestamp(civil(reading)?).offset() {
+        AmbiguousOffset::Unambiguous { offset } => offset,
+        AmbiguousOffset::Gap { before, .. } => before,
+        AmbiguousOffset::Fold { after, .. } => after,
+    };
+    in_range(Timestamp(reading.0 - i64::from(offset.seconds()) * 1_000))
+}
+
+/// A part of a timestamp that `EXTRACT` can return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Field {
     Year,
     Quarter,
     Month,
+    /// The week of ISO 8601.
     Week,
     Day,
     Hour,
     Minute,
     Second,
+    /// The milliseconds within the minute, so they include the seconds.
     Millisecond,
     /// 0 is Sunday.
     DayOfWeek,
@@ -104,6 +124,7 @@ pub(super) enum Field {
 }
 
 impl Field {
+    /// The part that `EXTRACT(field FROM ..)` names; `None` if it is not supported.
     pub(super) fn of(field: &DateTimeField) -> Option<Field> {
         Some(match field {
             DateTimeField::Year | DateTimeField::Years => Field::Year,
@@ -123,7 +144,7 @@ impl Field {
         })
     }
 
-    /// The part of this name, as `DATE_PART` takes it.
+    /// The part that `DATE_PART('name', ..)` names, in the singular or the plural.
     pub(super) fn named(name: &str) -> Option<Field> {
         let name = name.to_ascii_lowercase();
         Some(match name.strip_suffix('s').unwrap_or(&name) {
@@ -148,9 +169,9 @@ impl Field {
         if self == Field::Epoch { Type::Float } else { Type::Whole }
     }
 
-    /// The part of `at`, in UTC.
-    pub(super) fn extract(self, at: Timestamp) -> Result<Value<'static>, Fault> {
-        let civil = civil(at)?;
+    /// This part of `time`, in UTC.
+    pub(super) fn extract(self, time: Timestamp) -> Result<Value<'static>, Fault> {
+        let civil = civil(time)?;
         let date = civil.date();
         Ok(Value::Int(match self {
             Field::Year => civil.year().into(),
@@ -165,7 +186,7 @@ impl Field {
             Field::DayOfWeek => date.weekday().to_sunday_zero_offset().into(),
             Field::IsoDayOfWeek => date.weekday().to_monday_one_offset().into(),
             Field::DayOfYear => date.day_of_year().into(),
-            Field::Epoch => return Ok(Value::Float(at.0 as f64 / 1000.0)),
+            Field::Epoch => return Ok(Value::Float(time.0 as f64 / 1000.0)),
         }))
     }
 }

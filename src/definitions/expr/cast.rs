@@ -1,4 +1,8 @@
-//! `CAST`.
+//! Evaluates `CAST(x AS type)`, and the implicit casts that the compiler inserts.
+//!
+//! The compiler finds the [`Target`] of a cast, and checks with [`Target::takes`] that the type of `x` can be
+//! cast to it. [`Target::cast`] then converts each value. It needs the static type of `x` too, because a
+//! value alone does not say enough: decimals, `f32` and `f64` are all held as `f64`, and dates as timestamps.
 
 use std::{borrow::Cow, fmt};
 
@@ -22,20 +26,22 @@ pub(super) const INEXACT: Fault =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Bool,
-    /// Within these bounds.
+    /// An integer within these bounds.
     Int {
         min: i64,
         max: i64,
     },
-    /// Of at most `precision` digits, `scale` of them after the point.
+    /// A decimal of at most `precision` digits, `scale` of them after the point.
     Decimal {
         precision: u8,
         scale: u8,
     },
+    /// An `f32`.
     Single,
+    /// An `f64`.
     Float,
     Str,
-    /// An instant, the reading of a clock or a date.
+    /// A time: an instant ([`Type::Timestamp`]), the reading of a local clock ([`Type::Local`]) or a date.
     Time(Type),
 }
 
@@ -44,6 +50,7 @@ impl Target {
     /// `NUMERIC` without a precision.
     pub(super) const NUMERIC: Target = Target::Decimal { precision: u8::MAX, scale: decimal::ANY_SCALE };
 
+    /// The target that an SQL type names; `None` if it is not supported.
     pub(super) fn of(data_type: &DataType) -> Option<Target> {
         Some(match data_type {
             DataType::Bool | DataType::Boolean => Target::Bool,
@@ -64,6 +71,7 @@ impl Target {
             DataType::Double(_) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
                 Target::Float
             }
+            // The precision of `FLOAT(p)` is in bits, and an `f32` has 24.
             DataType::Float(ExactNumberInfo::Precision(..=24)) => Target::Single,
             DataType::Float(_) => Target::Float,
             DataType::Varchar(None) | DataType::Char(None) | DataType::Text | DataType::String(None) => {
@@ -78,13 +86,16 @@ impl Target {
         })
     }
 
-    /// Within the limits of DuckDB.
+    /// `NUMERIC(precision, scale)`; `None` beyond DuckDB's limit of 38 digits, or if the scale exceeds the
+    /// precision.
     fn decimal(precision: u64, scale: i64) -> Option<Target> {
         let precision = u8::try_from(precision).ok()?;
         let scale = u8::try_from(scale).ok()?;
-        ((1..=38).contains(&precision) && scale <= precision).then_some(Target::Decimal { precision, scale })
+        let is_valid = (1..=38).contains(&precision) && scale <= precision;
+        is_valid.then_some(Target::Decimal { precision, scale })
     }
 
+    /// The type of the result of a cast to this target.
     pub(super) fn value_type(self) -> Type {
         match self {
             Target::Bool => Type::Bool,
@@ -97,7 +108,7 @@ impl Target {
         }
     }
 
-    /// Whether values of this type can be cast at all.
+    /// Whether values of the type `from` can be cast to this target at all. A single value may still fail.
     pub(super) fn takes(self, from: Type) -> bool {
         match from {
             Type::Null | Type::Unknown => true,
@@ -116,46 +127,51 @@ impl Target {
         }
     }
 
-    /// Converts a value of the type `from`. Text must be a literal of the target type.
+    /// Converts a value whose static type is `from`. A text must be a literal of the target type.
     pub(super) fn cast<'v>(
         self,
         value: Value<'v>,
         from: Type,
         source: &Source<'_>,
     ) -> Result<Value<'v>, Fault> {
-        let value =
-            if matches!(from, Type::Unknown | Type::Number) { for_cast(value, self, source)? } else { value };
+        // The fields of a connector's record have no declared type, so the text "1.0" may stand for a number.
+        let is_field = matches!(from, Type::Unknown | Type::Number);
+        let value = if is_field { for_cast(value, self, source)? } else { value };
+
         match &value {
             Value::Null => return Ok(Value::Null),
+            // Data frames write NaN for an absent number, so it is null in every type that has no NaN.
             Value::Float(number) if number.is_nan() && !matches!(self, Target::Single | Target::Float) => {
                 return Ok(Value::Null);
             }
+            // Parsing a text and validating bytes count against the row's budget of work.
             Value::Str(text) if self != Target::Str => source.convert(text)?,
             Value::Bytes(bytes) => source.spend(bytes.len())?,
             _ => {}
         }
+
         match self {
-            Target::Bool => bool(&value).map(Value::Bool),
-            Target::Int { min, max } => match int(&value, from)? {
-                number if (min..=max).contains(&number) => Ok(Value::Int(number)),
-                _ => Err(Fault::Overflow),
-            },
+            Target::Bool => to_bool(&value).map(Value::Bool),
+            Target::Int { min, max } => {
+                let number = to_int(&value, from)?;
+                if (min..=max).contains(&number) { Ok(Value::Int(number)) } else { Err(Fault::Overflow) }
+            }
             Target::Decimal { precision, scale } => {
                 source.spend(decimal::CONVERSION_STEPS)?;
-                let number = decimal::of_float(float(&value)?, from == Type::Single);
+                let number = decimal::of_float(to_float(&value)?, from == Type::Single);
                 decimal::fitted(number, precision, scale)
                     .map(Value::Float)
                     .ok_or(Fault::Cast("within the digits of its NUMERIC type"))
             }
-            Target::Single => single(&value).map(|number| Value::Float(number.into())),
-            Target::Float => float(&value).map(Value::Float),
-            Target::Str => text(value, from).map(Value::Str),
-            Target::Time(to) => time(&value, to).map(Value::Timestamp),
+            Target::Single => to_single(&value).map(|number| Value::Float(number.into())),
+            Target::Float => to_float(&value).map(Value::Float),
+            Target::Str => to_text(value, from).map(Value::Str),
+            Target::Time(to) => to_time(&value, to).map(Value::Timestamp),
         }
     }
 }
 
-fn bool(value: &Value<'_>) -> Result<bool, Fault> {
+fn to_bool(value: &Value<'_>) -> Result<bool, Fault> {
     let is_any = |text: &str, words: [&str; 5]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     match value {
         Value::Bool(value) => Ok(*value),
@@ -168,11 +184,12 @@ fn bool(value: &Value<'_>) -> Result<bool, Fault> {
 }
 
 /// Rounds to the nearest integer. A tie goes away from zero for a decimal, and to the even one for a float.
-fn int(value: &Value<'_>, from: Type) -> Result<i64, Fault> {
-    // 2^63 is a float, and the first one that does not fit.
+fn to_int(value: &Value<'_>, from: Type) -> Result<i64, Fault> {
+    // 2^63, the first float that does not fit an `i64`.
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
-    // Floats hold every integer below 2^53.
+    // 2^53. Floats hold every integer below it, so a decimal above it may already have lost digits.
     const EXACT_LIMIT: f64 = 9_007_199_254_740_992.0;
+
     match value {
         Value::Bool(value) => Ok((*value).into()),
         Value::Int(number) => Ok(*number),
@@ -185,29 +202,30 @@ fn int(value: &Value<'_>, from: Type) -> Result<i64, Fault> {
         }
         Value::Float(number) if (-LIMIT..LIMIT).contains(number) => Ok(number.round_ties_even() as i64),
         Value::Float(_) => Err(Fault::Overflow),
-        Value::Timestamp(at) => Ok(at.0),
+        Value::Timestamp(time) => Ok(time.0),
         Value::Str(text) => text.trim().parse().map_err(|_| Fault::Cast("an integer")),
         _ => Err(Fault::Cast("an integer")),
     }
 }
 
-fn float(value: &Value<'_>) -> Result<f64, Fault> {
+fn to_float(value: &Value<'_>) -> Result<f64, Fault> {
     match value {
         Value::Str(text) => text.trim().parse().map_err(|_| Fault::Cast("a number")),
         _ => value.as_f64().ok_or(Fault::Cast("a number")),
     }
 }
 
-/// The nearest `f32`; none if it overflows.
+/// The nearest `f32`; `None` if a finite number would become infinite.
 pub(super) fn narrow(number: f64) -> Option<f32> {
-    Some(number as f32).filter(|single| single.is_finite() == number.is_finite())
+    let single = number as f32;
+    (single.is_finite() == number.is_finite()).then_some(single)
 }
 
-fn single(value: &Value<'_>) -> Result<f32, Fault> {
-    narrow(float(value)?).ok_or(Fault::Cast("within the range of REAL"))
+fn to_single(value: &Value<'_>) -> Result<f32, Fault> {
+    narrow(to_float(value)?).ok_or(Fault::Cast("within the range of REAL"))
 }
 
-fn text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
+fn to_text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
     match value {
         Value::Str(text) => Ok(text),
         Value::Bytes(Cow::Borrowed(bytes)) => {
@@ -223,32 +241,38 @@ fn text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
             Type::Single => float_text(number as f32),
             _ => float_text(number),
         })),
-        Value::Timestamp(at) => civil(at).map(|at| {
-            Cow::Owned(match from {
-                Type::Date => at.date().to_string(),
-                Type::Local => format!("{} {}", at.date(), at.time()),
-                _ => format!("{} {}+00", at.date(), at.time()),
-            })
-        }),
+        Value::Timestamp(time) => {
+            let utc = civil(time)?;
+            Ok(Cow::Owned(match from {
+                Type::Date => utc.date().to_string(),
+                Type::Local => format!("{} {}", utc.date(), utc.time()),
+                _ => format!("{} {}+00", utc.date(), utc.time()),
+            }))
+        }
         Value::Null | Value::Vector(_) => Err(Fault::Cast("text")),
     }
 }
 
-/// The shortest digits that identify a float, with an exponent below 0.0001 and from 1e+16 on.
+/// The shortest digits that identify a float. A magnitude below 0.0001, or from 1e+16 on, is written with an
+/// exponent that has a sign and at least two digits.
 fn float_text(number: impl fmt::Display + fmt::LowerExp) -> String {
     let scientific = format!("{number:e}");
-    match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
-        Some((digits, Ok(exponent @ (..-4 | 16..)))) => format!("{digits}e{exponent:+03}"),
-        _ => number.to_string(),
+    if let Some((digits, exponent)) = scientific.split_once('e')
+        && let Ok(exponent) = exponent.parse::<i32>()
+        && !(-4..16).contains(&exponent)
+    {
+        return format!("{digits}e{exponent:+03}");
     }
+    number.to_string()
 }
 
-fn time(value: &Value<'_>, to: Type) -> Result<Timestamp, Fault> {
+fn to_time(value: &Value<'_>, to: Type) -> Result<Timestamp, Fault> {
     match value {
-        Value::Timestamp(at) if to == Type::Date => {
-            at.0.checked_sub(at.0.rem_euclid(DAY_MS)).map(Timestamp).ok_or(Fault::Overflow)
+        Value::Timestamp(time) if to == Type::Date => {
+            let since_midnight = time.0.rem_euclid(DAY_MS);
+            time.0.checked_sub(since_midnight).map(Timestamp).ok_or(Fault::Overflow)
         }
-        Value::Timestamp(at) => Ok(*at),
+        Value::Timestamp(time) => Ok(*time),
         Value::Int(number) => TimeUnit::require_millis(*number).map_err(Fault::Unit),
         Value::Str(text) => parse_time(text, to),
         _ => Err(Fault::Cast("a timestamp")),

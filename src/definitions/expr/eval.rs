@@ -1,4 +1,15 @@
-//! Evaluating a type-checked expression.
+//! The interpreter: evaluates a type-checked tree of [`Node`]s on one row.
+//!
+//! [`eval`] computes a value, and [`test()`] a condition, in SQL's three-valued logic. The compiler has
+//! checked the types, so an operand of an unexpected type can only be null. The `source` argument carries the
+//! row, its key, and the step budget that bounds the work for the row. The fixed cost of every node is paid
+//! before evaluation begins, so the code here spends steps only for work that grows with the length of a
+//! text.
+//!
+//! Rules are evaluated in *strict* mode, in which a missing value (one that should be there but could not be
+//! had, such as a late score) is an error and not a null. The module [`missing`] implements that mode.
+//!
+//! Compiled programs must give the same values and errors as this file, and spend the same steps.
 
 use std::{borrow::Cow, cmp::Ordering};
 
@@ -10,26 +21,28 @@ use super::{
     function::Function,
     function_table::epoch_function,
     missing,
-    node::{Comparand, Comparison, Node},
+    node::{Comparand, Comparison, Junction, Node},
     scope::{Source, Stored, check_length},
     steps::MAX_ROW_STEPS,
     value::Value,
 };
 
-/// An evaluation error.
+/// An evaluation error. It is cheap to create, because `TRY` may discard it: only [`Fault::explain`] formats
+/// a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Overflow,
     DivisionByZero,
-    /// The value cannot be cast to this type.
+    /// A value cannot be cast. The text completes the message "a value is not ..".
     Cast(&'static str),
-    /// A number that is cast to a timestamp is implausible as milliseconds, and likely of this unit.
+    /// A number that is cast to a timestamp is implausible as milliseconds, and probably has this unit.
     Unit(WrongUnit),
-    /// A value is outside of what an operation takes: the message and the hint. Neither shows the value.
+    /// An operation does not accept a value. The pair is the message and the hint, neither of which shows the
+    /// value.
     Argument(&'static (&'static str, &'static str)),
-    /// A text or bytes would be longer than a row.
+    /// A text or bytes would be longer than a row may be.
     TooLong,
-    /// A rule depends on a [`missing`] value.
+    /// The result depends on a [`missing`] value.
     Missing,
     /// The row's step budget is exhausted.
     Steps,
@@ -43,7 +56,7 @@ impl Fault {
         !matches!(self, Fault::Missing | Fault::Steps | Fault::Schema)
     }
 
-    /// The refusal, with the expression it happened in.
+    /// The error for the user, which quotes the `text` of the expression.
     pub(super) fn explain(self, text: &str) -> Error {
         let text = shown_name(text);
         let what = match self {
@@ -59,39 +72,45 @@ impl Fault {
                 return Error::internal(format!("`{text}` was parsed for another schema than the row's"));
             }
         };
+
         let error = Error::invalid(format!("in `{text}` {what}"));
         match self {
             Fault::DivisionByZero => error.hint("NULLIF(divisor, 0) makes the result null instead"),
             Fault::Argument((_, hint)) => error.hint(*hint),
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
-            Fault::Unit(WrongUnit(unit)) => error.hint(format!("convert it with {}(..)", epoch_function(unit))),
-            Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by regular expressions, LIKE and functions of texts"),
+            Fault::Unit(WrongUnit(unit)) => {
+                error.hint(format!("convert it with {}(..)", epoch_function(unit)))
+            }
+            Fault::Steps => error.hint(
+                "use fewer operations on long texts: most steps are taken by regular expressions, LIKE and \
+                 functions of texts",
+            ),
             Fault::Overflow | Fault::TooLong | Fault::Missing | Fault::Schema => error,
         }
     }
 }
 
-type Result<'v> = std::result::Result<Value<'v>, Fault>;
 /// The result of a condition; `None` is null.
-pub(super) type Truth = std::result::Result<Option<bool>, Fault>;
+pub(super) type Truth = Result<Option<bool>, Fault>;
 
-/// The value of `node` for `source`.
+/// The value of `node` for the row in `source`.
 #[inline(always)]
-pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
+pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
     if source.is_strict { missing::eval_strictly(node, source) } else { apply(node, source) }
 }
 
-/// Applies the operation of `node` to its operands.
-pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
+/// Applies the operation of `node` to its operands. This is [`eval`] without the checks that strict mode
+/// makes of `node` itself.
+pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
     match node {
         Node::Constant(value) => Ok(value.borrowed()),
-        Node::Column(at) => Ok(match source.value {
-            Stored::Row(row) => row.value(*at).into(),
+        Node::Column(column) => Ok(match source.value {
+            Stored::Row(row) => row.value(*column).into(),
             Stored::Plain(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
         }),
         Node::Key { declared } => {
+            // A key without a declared type reads as text, so its bytes have to be encoded in hexadecimal.
             if let (None, KeyRef::Bytes(key)) = (declared, source.key) {
-                // It is read as text.
                 source.spend(4 * key.len())?;
             }
             Ok(Value::key(source.key, declared.is_some()))
@@ -100,31 +119,34 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             Stored::Row(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
             Stored::Plain(bytes) => Value::Bytes(bytes.into()),
         }),
-        Node::Slot(at) => match source.value {
-            Stored::Group(values) if let Some(value) = values.get(*at) => Ok((*value).into()),
-            Stored::Record(fields) if let Some(field) = fields.get(*at) => field.read(),
+        Node::Slot(slot) => match source.value {
+            Stored::Group(values) if let Some(value) = values.get(*slot) => Ok((*value).into()),
+            Stored::Record(fields) if let Some(field) = fields.get(*slot) => field.read(),
             _ => Err(Fault::Schema),
         },
-        Node::Attached(at) => source.attached.get(*at).map(Value::borrowed).ok_or(Fault::Schema),
+        Node::Attached(index) => source.attached.get(*index).map(Value::borrowed).ok_or(Fault::Schema),
+
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
             Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
         }
-        Node::IsNull { of, negated } => Ok(Value::Bool(is_null(&eval(of, source)?) != *negated)),
-        Node::IsMissing(of) => missing::is_missing(of, source).map(Value::Bool),
-        Node::Try(of) => match eval(of, source) {
-            Err(fault) if !fault.is_of_values() => Err(fault),
-            result => Ok(result.unwrap_or(Value::Null)),
-        },
-        Node::Is { of, value, negated } => Ok(Value::Bool((test(of, source)? == Some(*value)) != *negated)),
-        Node::In { of, list, negated } => contained(&eval(of, source)?, list, *negated, source),
-        Node::Between { of, bounds, negated } => {
-            let within = between(&eval(of, source)?, bounds, source)?;
+        Node::IsNull { of: operand, negated } => {
+            Ok(Value::Bool(is_null(&eval(operand, source)?) != *negated))
+        }
+        Node::IsMissing(operand) => missing::is_missing(operand, source).map(Value::Bool),
+        Node::Is { of: operand, value, negated } => {
+            let has_value = test(operand, source)? == Some(*value);
+            Ok(Value::Bool(has_value != *negated))
+        }
+        Node::In { of: operand, list, negated } => contained(&eval(operand, source)?, list, *negated, source),
+        Node::Between { of: operand, bounds, negated } => {
+            let within = between(&eval(operand, source)?, bounds, source)?;
             Ok(within.map_or(Value::Null, |within| Value::Bool(within != *negated)))
         }
-        Node::Arithmetic { op, left, right, result } => {
-            arithmetic(*op, &eval(left, source)?, &eval(right, source)?, *result)
-        }
-        Node::Concat { of, skips_nulls } => concat(of, *skips_nulls, source),
+
+        Node::Try(operand) => match eval(operand, source) {
+            Err(fault) if fault.is_of_values() => Ok(Value::Null),
+            result => result,
+        },
         Node::Case { branches, otherwise } => {
             for (condition, result) in branches {
                 if missing::is_true(condition, source)? {
@@ -133,8 +155,8 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             }
             eval(otherwise, source)
         }
-        Node::SimpleCase { of, branches, otherwise } => {
-            let value = eval(of, source)?;
+        Node::SimpleCase { of: operand, branches, otherwise } => {
+            let value = eval(operand, source)?;
             for (comparand, result) in branches {
                 if comparand.compared(Comparison::Equal, &value, source)? == Some(true) {
                     return eval(result, source);
@@ -142,30 +164,42 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             }
             eval(otherwise, source)
         }
-        Node::Coalesce(of) => first_value(of, source),
-        Node::NullIf { of, equals } => {
-            let value = eval(of, source)?;
-            let equal = equals[0].compared(Comparison::Equal, &value, source)? == Some(true);
-            Ok(if equal { Value::Null } else { value })
+        Node::Coalesce(operands) => coalesce(operands, source),
+        Node::NullIf { of: operand, equals } => {
+            let value = eval(operand, source)?;
+            let is_equal = equals[0].compared(Comparison::Equal, &value, source)? == Some(true);
+            Ok(if is_equal { Value::Null } else { value })
         }
-        Node::Extreme { of, greatest } => extreme(of, *greatest, source),
-        Node::Call { function, of, .. } => match of.as_slice() {
+        Node::Extreme { of: operands, greatest } => extreme(operands, *greatest, source),
+
+        Node::Arithmetic { op, left, right, result } => {
+            arithmetic(*op, &eval(left, source)?, &eval(right, source)?, *result)
+        }
+        Node::Concat { of: parts, skips_nulls } => concat(parts, *skips_nulls, source),
+        // Up to three arguments stay on the stack, so that the usual call allocates nothing.
+        Node::Call { function, of: arguments, .. } => match arguments.as_slice() {
             [a] => function.call(&mut [eval(a, source)?], source),
             [a, b] => function.call(&mut [eval(a, source)?, eval(b, source)?], source),
             [a, b, c] => function.call(&mut [eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
-            all => call_with_many(function, all, source),
+            many => call_with_many(function, many, source),
         },
     }
 }
 
-/// Not inlined, so that the frames of the recursion stay small.
+/// Calls a function with any number of arguments. It is not inlined, so that the stack frame of the recursive
+/// [`apply`] stays small.
 #[inline(never)]
-fn call_with_many<'v>(function: &Function, of: &'v [Node], source: &Source<'v>) -> Result<'v> {
-    let arguments = of.iter().map(|node| eval(node, source)).collect::<std::result::Result<Vec<_>, _>>();
-    function.call(&mut arguments?, source)
+fn call_with_many<'v>(
+    function: &Function,
+    arguments: &'v [Node],
+    source: &Source<'v>,
+) -> Result<Value<'v>, Fault> {
+    let mut values = arguments.iter().map(|node| eval(node, source)).collect::<Result<Vec<_>, _>>()?;
+    function.call(&mut values, source)
 }
 
-/// The value of a condition. Logic and comparisons make no [`Value`] on the way.
+/// The value of a condition. Unlike [`eval`], it does not wrap the results of logic and comparisons in a
+/// [`Value`].
 #[inline(always)]
 pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
     match test_threshold(node, source) {
@@ -177,105 +211,134 @@ pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
 /// [`test()`] without its fast path.
 pub(super) fn test_general(node: &Node, source: &Source<'_>) -> Truth {
     match node {
-        Node::Not(of) => Ok(test(of, source)?.map(|truth| !truth)),
-        Node::And(of) => junction(of, source, false),
-        Node::Or(of) => junction(of, source, true),
+        Node::Not(operand) => Ok(test(operand, source)?.map(|truth| !truth)),
+        Node::And(operands) => test_junction(Junction::And, operands, source),
+        Node::Or(operands) => test_junction(Junction::Or, operands, source),
         Node::Compare { op, left, right } => {
             compared(*op, &eval(left, source)?, &eval(right, source)?, source)
         }
-        _ => Ok(if let Value::Bool(truth) = eval(node, source)? { Some(truth) } else { None }),
+        _ => match eval(node, source)? {
+            Value::Bool(truth) => Ok(Some(truth)),
+            _ => Ok(None),
+        },
     }
 }
 
-/// Fast path for a numeric column against a constant, the usual comparison of rules and filters. `None` for
-/// anything else, null and missing values.
+/// The fast path for a comparison of a numeric column with a constant, such as `score > 0.9`, which is the
+/// usual term of rules and filters. `None` if the general path must decide: for any other node, and for a
+/// value that is null or missing.
 #[inline(always)]
 pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
-    let (Node::Compare { op, left, right }, Stored::Row(row)) = (node, &source.value) else { return None };
-    let (Node::Column(at), Node::Constant(limit @ (Value::Int(_) | Value::Float(_)))) = (&**left, &**right)
-    else {
-        return None;
-    };
-    let order = match (row.float(*at), limit) {
+    let Node::Compare { op, left, right } = node else { return None };
+    let Stored::Row(row) = &source.value else { return None };
+    let Node::Column(column) = **left else { return None };
+    let Node::Constant(limit @ (Value::Int(_) | Value::Float(_))) = &**right else { return None };
+
+    let order = match (row.float(column), limit) {
         (Some(number), _) => number.partial_cmp(&limit.as_f64()?)?,
-        (None, Value::Int(limit)) if let Scalar::I64(number) = row.value(*at) => number.cmp(limit),
+        (None, Value::Int(limit)) if let Scalar::I64(number) = row.value(column) => number.cmp(limit),
         _ => return None,
     };
-    (!(source.is_strict && row.lacks(*at))).then(|| op.holds(order))
+
+    // A missing value need not read as null: a computed column may hold a substitute for it.
+    if source.is_strict && row.lacks(column) {
+        return None;
+    }
+    Some(op.holds(order))
 }
 
-/// `AND` (decided by the first false) or `OR` (decided by the first true).
-fn junction(of: &[Node], source: &Source<'_>, decisive: bool) -> Truth {
-    let mut known = true;
-    let is_decided = missing::any(of, source, |node| {
-        let truth = test(node, source)?;
-        known &= truth.is_some();
+/// Evaluates the operands of `AND` or `OR` from the left, until one decides the result. If none does, the
+/// result is null if an operand was.
+fn test_junction(junction: Junction, operands: &[Node], source: &Source<'_>) -> Truth {
+    let decisive = junction.decisive();
+    let mut has_null = false;
+    let is_decided = missing::any(operands, source, |operand| {
+        let truth = test(operand, source)?;
+        has_null |= truth.is_none();
         Ok(truth == Some(decisive))
     })?;
-    Ok(if is_decided { Some(decisive) } else { known.then_some(!decisive) })
+
+    if is_decided {
+        Ok(Some(decisive))
+    } else if has_null {
+        Ok(None)
+    } else {
+        Ok(Some(!decisive))
+    }
 }
 
-/// `value [NOT] IN (list)`.
+/// `value [NOT] IN (list)`. Without a match, the result is null if a comparison was: `1 IN (2, NULL)` is
+/// null.
 pub(super) fn contained(
     value: &Value<'_>,
     list: &[Comparand],
     negated: bool,
     source: &Source<'_>,
-) -> Result<'static> {
-    let mut known = true;
-    for (at, comparand) in list.iter().enumerate() {
+) -> Result<Value<'static>, Fault> {
+    let mut has_null = false;
+    for (index, comparand) in list.iter().enumerate() {
         match comparand.compared(Comparison::Equal, value, source)? {
             Some(true) => {
-                missing::check_skipped(list[at + 1..].iter().map(|rest| &rest.node), source)?;
+                missing::check_skipped(list[index + 1..].iter().map(|skipped| &skipped.node), source)?;
                 return Ok(Value::Bool(!negated));
             }
             Some(false) => {}
-            None => known = false,
+            None => has_null = true,
         }
     }
-    Ok(if known { Value::Bool(negated) } else { Value::Null })
+    Ok(if has_null { Value::Null } else { Value::Bool(negated) })
 }
 
-/// `value >= low AND value <= high`, in three-valued logic. The upper bound is not looked at where the lower
-/// one decides.
+/// `value >= low AND value <= high`, in three-valued logic. The upper bound is skipped if the lower one
+/// decides.
 fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>) -> Truth {
-    let above = low.compared(Comparison::GreaterOrEqual, value, source)?;
-    if above == Some(false) {
-        return missing::check_skipped([&high.node], source).map(|()| above);
+    let above_low = low.compared(Comparison::GreaterOrEqual, value, source)?;
+    if above_low == Some(false) {
+        missing::check_skipped([&high.node], source)?;
+        return Ok(Some(false));
     }
-    let below = high.compared(Comparison::LessOrEqual, value, source)?;
-    Ok(if below == Some(false) { below } else { above.and(below) })
+
+    let below_high = high.compared(Comparison::LessOrEqual, value, source)?;
+    Ok(match (above_low, below_high) {
+        (_, Some(false)) => Some(false),
+        (Some(true), Some(true)) => Some(true),
+        _ => None,
+    })
 }
 
 impl Comparand {
     /// `operand op self`; `None` if either is null.
     fn compared(&self, op: Comparison, operand: &Value<'_>, source: &Source<'_>) -> Truth {
+        // If the operand is a literal, the compiler may have converted it to the type of this comparand.
         let operand = self.literal.as_deref().unwrap_or(operand);
         compared(op, operand, &eval(&self.node, source)?, source)
     }
 }
 
-/// Null, or NaN, which data frames write for a missing number.
+/// Whether a value is null or NaN, which data frames write for an absent number.
 pub(super) fn is_null(value: &Value<'_>) -> bool {
     matches!(value, Value::Null) || matches!(value, Value::Float(number) if number.is_nan())
 }
 
-fn first_value<'v>(of: &'v [Node], source: &Source<'v>) -> Result<'v> {
-    for (at, node) in of.iter().enumerate() {
-        match eval(node, source)? {
-            value if is_null(&value) => {}
-            value => return missing::check_skipped(&of[at + 1..], source).map(|()| value),
+/// The value of the first operand that is neither null nor NaN.
+fn coalesce<'v>(operands: &'v [Node], source: &Source<'v>) -> Result<Value<'v>, Fault> {
+    for (index, operand) in operands.iter().enumerate() {
+        let value = eval(operand, source)?;
+        if !is_null(&value) {
+            missing::check_skipped(&operands[index + 1..], source)?;
+            return Ok(value);
         }
     }
     Ok(Value::Null)
 }
 
-/// Joins texts. It evaluates all of them, also after a null.
-fn concat<'v>(of: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<'v> {
+/// Joins texts. `CONCAT` skips nulls, while `||` is null if a part is. Both evaluate all parts, also after a
+/// null.
+fn concat<'v>(parts: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<Value<'v>, Fault> {
     let mut joined = String::new();
     let mut has_null = false;
-    for node in of {
-        match eval(node, source)? {
+    for part in parts {
+        match eval(part, source)? {
             Value::Str(text) => append(&mut joined, &text, source)?,
             _ => has_null = true,
         }
@@ -283,42 +346,37 @@ fn concat<'v>(of: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<
     Ok(if has_null && !skips_nulls { Value::Null } else { Value::Str(Cow::Owned(joined)) })
 }
 
-/// Appends one part of a concatenation.
-pub(super) fn append(joined: &mut String, text: &str, source: &Source<'_>) -> std::result::Result<(), Fault> {
+/// Appends one part of a concatenation, unless the result would be longer than a row may be.
+pub(super) fn append(joined: &mut String, text: &str, source: &Source<'_>) -> Result<(), Fault> {
     check_length(joined.len() + text.len())?;
     source.scan(text.len())?;
     joined.push_str(text);
     Ok(())
 }
 
-/// `LEAST` or `GREATEST` of what is neither null nor NaN.
-fn extreme<'v>(of: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<'v> {
-    let mut found = Value::Null;
-    for node in of {
-        let value = eval(node, source)?;
-        let better = match (&found, &value) {
-            (_, Value::Null) => false,
-            (_, Value::Float(number)) if number.is_nan() => false,
-            (Value::Null, _) => true,
-            _ => match order(&value, &found, source)? {
-                Some(Ordering::Greater) => greatest,
-                Some(Ordering::Less) => !greatest,
-                Some(Ordering::Equal) | None => false,
-            },
-        };
-        if better {
-            found = value;
+/// `LEAST` or `GREATEST` of the operands that are neither null nor NaN.
+fn extreme<'v>(operands: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<Value<'v>, Fault> {
+    let better = if greatest { Ordering::Greater } else { Ordering::Less };
+    let mut best = Value::Null;
+    for operand in operands {
+        let value = eval(operand, source)?;
+        if is_null(&value) {
+            continue;
+        }
+        if matches!(best, Value::Null) || order(&value, &best, source)? == Some(better) {
+            best = value;
         }
     }
-    Ok(found)
+    Ok(best)
 }
 
-/// `None` if either is null or NaN.
+/// `left op right`; `None` if either is null or NaN.
 pub(super) fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
     Ok(order(left, right, source)?.map(|order| op.holds(order)))
 }
 
 impl Comparison {
+    /// Whether the comparison is true of two values that have this order.
     pub(super) fn holds(self, order: Ordering) -> bool {
         match self {
             Comparison::Equal => order.is_eq(),
@@ -331,12 +389,13 @@ impl Comparison {
     }
 }
 
-/// The compiler admits only pairs that have an order, null and NaN apart.
+/// The order of two values; `None` if either is null or NaN. The compiler refuses all other pairs that have
+/// no order.
 pub(super) fn order(
     left: &Value<'_>,
     right: &Value<'_>,
     source: &Source<'_>,
-) -> std::result::Result<Option<Ordering>, Fault> {
+) -> Result<Option<Ordering>, Fault> {
     Ok(match (left, right) {
         (Value::Int(left), Value::Int(right)) => Some(left.cmp(right)),
         (Value::Float(left), Value::Float(right)) => left.partial_cmp(right),
@@ -355,10 +414,7 @@ pub(super) fn order(
 
 /// The order of two texts or byte strings.
 #[inline]
-pub(super) fn order_of_bytes(
-    left: &[u8],
-    right: &[u8],
-    source: &Source<'_>,
-) -> std::result::Result<Ordering, Fault> {
-    source.scan(left.len().min(right.len())).map(|()| left.cmp(right))
+pub(super) fn order_of_bytes(left: &[u8], right: &[u8], source: &Source<'_>) -> Result<Ordering, Fault> {
+    source.scan(left.len().min(right.len()))?;
+    Ok(left.cmp(right))
 }

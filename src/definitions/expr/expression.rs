@@ -1,4 +1,8 @@
-//! A parsed, type-checked expression.
+//! [`Expr`]: a parsed, type-checked expression, and the ways to evaluate it on a row.
+//!
+//! An expression names columns by their index in one schema, so each evaluation first checks that the row is
+//! read with that schema. It also pays for all operations at once from the step budget, which bounds the work
+//! for a row.
 
 use std::sync::Arc;
 
@@ -14,7 +18,7 @@ use super::{
     value::{Type, Value},
 };
 
-/// The steps of one operation, beside those for the texts that it goes through.
+/// The fixed cost of one operation, in steps. Operations on texts spend more, according to their length.
 const NODE_STEPS: usize = 10;
 
 /// A parsed expression, type-checked against a scope.
@@ -22,11 +26,12 @@ const NODE_STEPS: usize = 10;
 pub struct Expr {
     text: Arc<str>,
     node: Node,
-    /// The steps of all its operations.
+    /// The fixed cost of all its operations, in steps.
     pub(super) steps: usize,
     value_type: Type,
-    /// The schema whose columns it names.
+    /// The schema whose columns it names; `None` if it is not evaluated on a row with columns.
     schema: Option<SchemaId>,
+    /// The distinct columns that it reads, ascending.
     columns: Box<[usize]>,
 }
 
@@ -41,23 +46,27 @@ impl Expr {
         compile::unknown_column(&parse::expression(text).ok()?, scope)
     }
 
+    /// Type-checks the syntax tree that was parsed from `text`.
     pub(super) fn compile(text: Arc<str>, tree: &sqlparser::ast::Expr, scope: &Scope<'_>) -> Result<Expr> {
-        Ok(Expr::new(text, compile::compile(tree, scope)?, scope.schema.map(|schema| schema.id())))
+        let typed = compile::compile(tree, scope)?;
+        Ok(Expr::new(text, typed, scope.schema.map(|schema| schema.id())))
     }
 
-    /// `schema` is `None` for a plain map, and for a group.
+    /// Wraps a type-checked tree. `schema` is `None` for the value of a plain map, for a group of a query,
+    /// and for a record of a connector.
     pub(super) fn new(text: Arc<str>, (node, value_type): (Node, Type), schema: Option<SchemaId>) -> Expr {
-        let mut nodes = 0;
+        let mut node_count = 0;
         let mut columns = Vec::new();
         node.walk(&mut |node| {
-            nodes += 1;
-            if let Node::Column(at) = node {
-                columns.push(*at);
+            node_count += 1;
+            if let Node::Column(column) = node {
+                columns.push(*column);
             }
         });
         columns.sort_unstable();
         columns.dedup();
-        Expr { text, node, steps: nodes * NODE_STEPS, value_type, schema, columns: columns.into() }
+
+        Expr { text, node, steps: node_count * NODE_STEPS, value_type, schema, columns: columns.into() }
     }
 
     /// The text it was parsed from.
@@ -70,39 +79,46 @@ impl Expr {
         self.value_type.kind()
     }
 
-    /// The columns it reads, in order.
+    /// The distinct columns that it reads, ascending.
     pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.columns.iter().copied()
     }
 
-    /// The column, if it is nothing else.
+    /// The index of the column, if the expression is nothing but a column.
     pub fn as_column(&self) -> Option<usize> {
-        if let Node::Column(at) = self.node { Some(at) } else { None }
+        if let Node::Column(column) = self.node { Some(column) } else { None }
     }
 
-    /// Its value. Integer overflow, integer division by zero and a failed cast are errors.
+    /// Evaluates the expression. Integer overflow, integer division by zero and a failed cast are errors.
     pub fn eval<'v>(&'v self, source: &Source<'v>) -> Result<Value<'v>> {
         self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
     }
 
-    /// Its value as a rule computes it; none if it fails, or depends on a missing value.
+    /// Evaluates the expression strictly, as a rule does. `None` if it fails, or depends on a missing value:
+    /// one that should be there but could not be had, such as a late score.
     pub fn eval_known<'v>(&'v self, source: &Source<'v>) -> Option<Value<'v>> {
-        self.admit(source).and_then(|node| eval(node, &source.strict())).ok()
+        let node = self.admit(source).ok()?;
+        eval(node, &source.strict()).ok()
     }
 
-    /// Passes its value to `take`. A column or a constant skips the interpreter, whose results go through
-    /// memory: for an aggregate, that takes longer than all else.
+    /// Passes the value of [`eval`](Self::eval) to `take`.
+    ///
+    /// A bare column or constant skips the interpreter, which returns its results through memory. For an
+    /// aggregate such as `sum(amount)`, that would take longer than all the other work for the row.
     #[inline(always)]
     pub fn with_scalar<T>(&self, source: &Source<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
+        let node = self.admit(source).map_err(|fault| fault.explain(&self.text))?;
+
         let evaluated;
-        let value = match (self.admit(source).map_err(|fault| fault.explain(&self.text))?, &source.value) {
-            (Node::Column(at), Stored::Row(row)) => match row.value(*at) {
+        let value = match (node, &source.value) {
+            // Numbers are widened to 64 bits, as the interpreter does.
+            (Node::Column(column), Stored::Row(row)) => match row.value(*column) {
                 Scalar::I32(number) => Scalar::I64(number.into()),
                 Scalar::F32(number) => Scalar::F64(number.into()),
                 value => value,
             },
             (Node::Constant(value), _) => value.scalar(),
-            (node, _) => {
+            _ => {
                 evaluated = eval(node, source).map_err(|fault| fault.explain(&self.text))?;
                 evaluated.scalar()
             }
@@ -110,8 +126,8 @@ impl Expr {
         Ok(take(value))
     }
 
-    /// Passes the value of [`eval_known`](Self::eval_known) to `take`, as [`with_scalar`](Self::with_scalar)
-    /// does.
+    /// Passes the value of [`eval_known`](Self::eval_known) to `take`. A bare column skips the interpreter,
+    /// as in [`with_scalar`](Self::with_scalar).
     #[inline(always)]
     pub(crate) fn with_known_scalar<T>(
         &self,
@@ -119,7 +135,7 @@ impl Expr {
         take: impl FnOnce(Scalar<'_>) -> T,
     ) -> Option<T> {
         match (&self.node, source.value) {
-            (Node::Column(at), Stored::Row(row)) if !row.is_missing(*at) => {
+            (Node::Column(column), Stored::Row(row)) if !row.is_missing(*column) => {
                 self.with_scalar(source, take).ok()
             }
             _ => self.eval_known(source).map(|value| take(value.scalar())),
@@ -134,7 +150,8 @@ impl Expr {
         self.value_type.base()
     }
 
-    /// Checks the schema of a row, and spends the steps of one evaluation. Returns the tree to evaluate.
+    /// Begins an evaluation: checks the schema of the row, and spends the fixed steps. Returns the tree to
+    /// evaluate.
     #[inline]
     pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
         let schema = match source.value {
@@ -144,6 +161,7 @@ impl Expr {
         if schema != self.schema {
             return Err(Fault::Schema);
         }
+
         source.spend(self.steps)?;
         Ok(&self.node)
     }

@@ -1,4 +1,9 @@
-//! Compiled functions and operators, and their evaluation.
+//! Compiled functions and operators, and the dispatch of their calls.
+//!
+//! A [`Function`] holds everything that the compiler could prepare from constants, such as the pattern of
+//! `LIKE` or a time format. The interpreter and compiled programs evaluate the arguments, and pass their
+//! values to [`Function::call`]. Operations that may skip an operand, such as `AND` or `COALESCE`, are not
+//! functions but [`Node`]s of their own.
 
 use std::{mem, sync::Arc};
 
@@ -29,29 +34,36 @@ use super::{
 /// them is.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Function {
-    /// With the type of its first argument.
+    /// A function of numbers, with the static type of its first argument.
     Math(Math, Type),
     Text(Text),
     Vector(VectorFunction),
+    /// Unary minus.
     Negate,
+    /// `[NOT] IN` with a long list of constants.
     In {
         set: Arc<ConstantSet>,
         negated: bool,
     },
+    /// `[NOT] LIKE` or `ILIKE`.
     Like {
         pattern: Arc<Pattern>,
         negated: bool,
     },
+    /// `~` or `REGEXP_LIKE`.
     Matches(Arc<Regex>),
     RegexExtract(Arc<Regex>),
+    /// The time that lies a number of these units after 1970.
     Epoch(TimeUnit),
     Strptime {
         format: Arc<TimeFormat>,
+        /// Whether it is `TRY_STRPTIME`, which gives null for a text of another format.
         or_null: bool,
     },
-    /// The implicit conversion of a field.
+    /// Converts a field of a connector's record, which has no declared type, to the type that its context
+    /// demands.
     Convert(Demand),
-    /// A comparison of two fields, of which neither has a type.
+    /// Compares two such fields, so that neither gives the other a type.
     CompareFields(Comparison),
     /// `IS [NOT] DISTINCT FROM`.
     IsDistinct {
@@ -61,25 +73,29 @@ pub(super) enum Function {
     Cast {
         from: Type,
         to: Target,
+        /// Whether it is `TRY_CAST`, which gives null for a value that cannot be cast.
         or_null: bool,
     },
     Extract(Field),
+    /// `DATE_TRUNC` in UTC.
     Truncate(Unit),
-    /// Takes an instant and the name of a zone.
+    /// `DATE_TRUNC` in a time zone. It takes an instant and the name of the zone.
     TruncateInZone {
         unit: Unit,
         /// The zone, if its name is a constant.
         known: Option<TimeZone>,
     },
-    /// Takes a time and a number of months.
+    /// Shifts a time by a number of months.
     AddMonths,
+    /// `DATE_DIFF`.
     Difference(Unit),
     Strftime(Arc<TimePrinter>),
-    /// Takes a time and the name of a zone.
+    /// `AT TIME ZONE`. It takes a time and the name of a zone.
     AtTimeZone {
         /// The zone, if its name is a constant.
         known: Option<TimeZone>,
-        /// Whether the time is the reading of a clock, and the result an instant.
+        /// Whether the argument is a local time and the result an instant. Otherwise it is the other way
+        /// round.
         is_local: bool,
     },
 }
@@ -90,33 +106,52 @@ impl Function {
         (Node::Call { function: self, of: arguments.into(), result }, result)
     }
 
-    /// The value for these arguments, which it may consume.
+    /// Computes the function. It may move values out of `arguments`.
     pub(super) fn call<'v>(
         &self,
         arguments: &mut [Value<'v>],
         source: &Source<'_>,
     ) -> Result<Value<'v>, Fault> {
         use Value::{Bool, Float, Int, Null, Str, Timestamp};
+
         match (self, arguments) {
-            (Function::Math(function, first), arguments) => function.call(*first, arguments),
+            (Function::Math(function, first_type), arguments) => function.call(*first_type, arguments),
             (Function::Text(function), arguments) => function.call(arguments, source),
             (Function::Vector(function), arguments) => function.call(arguments, source),
-            (Function::In { set, negated }, [value]) => {
-                Ok(set.contains(value, source)?.map_or(Null, |is_found| Bool(is_found != *negated)))
-            }
             (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
             (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
+
+            // Comparisons.
+            (Function::In { set, negated }, [value]) => {
+                let is_found = set.contains(value, source)?;
+                Ok(is_found.map_or(Null, |is_found| Bool(is_found != *negated)))
+            }
+            (Function::CompareFields(op), [left, right]) => {
+                Ok(compare_fields(*op, [&*left, &*right], source)?.map_or(Null, Bool))
+            }
+            (Function::IsDistinct { negated }, [left, right]) => {
+                // Unlike `=`, this takes two nulls for equal.
+                let is_equal = compared(Comparison::Equal, left, right, source)?;
+                let is_distinct = !is_equal.unwrap_or_else(|| is_null(left) && is_null(right));
+                Ok(Bool(is_distinct != *negated))
+            }
+
+            // Searches in texts.
             (Function::Like { pattern, negated }, [Str(text)]) => {
                 Ok(Bool(pattern.matches(text, source)? != *negated))
             }
             (Function::Matches(regex), [Str(text)]) => regex.matches(text, source).map(Bool),
+            (Function::RegexExtract(regex), [Str(text)]) => Ok(slice(text, regex.extract(text, source)?)),
+            (Function::Json(extraction), [Str(document)]) => extraction.call(document, source),
+
+            // Conversions.
             (Function::Cast { from, to, or_null }, [value]) => {
                 match to.cast(mem::replace(value, Null), *from, source) {
                     Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Null),
                     cast => cast,
                 }
             }
-            (Function::RegexExtract(regex), [Str(text)]) => Ok(slice(text, regex.extract(text, source)?)),
+            (Function::Convert(demand), [value]) => demand.convert(mem::replace(value, Null), source),
             (Function::Epoch(unit), [Int(number)]) => {
                 unit.timestamp(*number).map(Timestamp).ok_or(calendar::OUT_OF_RANGE)
             }
@@ -127,36 +162,31 @@ impl Function {
                 Err(fault) if *or_null && fault.is_of_values() => Ok(Null),
                 parsed => parsed.map(Timestamp),
             },
-            (Function::Convert(demand), [value]) => demand.convert(mem::replace(value, Null), source),
-            (Function::CompareFields(op), [left, right]) => {
-                Ok(compare_fields(*op, [&*left, &*right], source)?.map_or(Null, Bool))
+            (Function::Strftime(printer), [Timestamp(time)]) => Ok(Str(printer.print(*time, source)?.into())),
+
+            // The calendar.
+            (Function::Extract(field), [Timestamp(time)]) => field.extract(*time),
+            (Function::Truncate(unit), [Timestamp(time)]) => {
+                unit.truncate(*time).map(Timestamp).ok_or(Fault::Overflow)
             }
-            (Function::Extract(field), [Timestamp(at)]) => field.extract(*at),
-            (Function::Truncate(unit), [Timestamp(at)]) => {
-                unit.truncate(*at).map(Timestamp).ok_or(Fault::Overflow)
+            (Function::TruncateInZone { unit, known }, [Timestamp(time), Str(name)]) => {
+                calendar::in_zone(known.as_ref(), name, source, |zone| unit.truncate_in(zone, *time))
+                    .map(Timestamp)
             }
-            (Function::AtTimeZone { known, is_local }, [Timestamp(at), Str(name)]) => {
+            (Function::AtTimeZone { known, is_local }, [Timestamp(time), Str(name)]) => {
                 calendar::in_zone(known.as_ref(), name, source, |zone| {
-                    calendar::at_time_zone(*at, zone, *is_local)
+                    calendar::at_time_zone(*time, zone, *is_local)
                 })
                 .map(Timestamp)
             }
-            (Function::TruncateInZone { unit, known }, [Timestamp(at), Str(name)]) => {
-                calendar::in_zone(known.as_ref(), name, source, |zone| unit.truncate_in(zone, *at))
-                    .map(Timestamp)
-            }
-            (Function::AddMonths, [Timestamp(at), Int(months)]) => {
-                calendar::add_months(*at, *months).map(Timestamp)
+            (Function::AddMonths, [Timestamp(time), Int(months)]) => {
+                calendar::add_months(*time, *months).map(Timestamp)
             }
             (Function::Difference(unit), [Timestamp(start), Timestamp(end)]) => {
                 unit.difference(*start, *end).map(Int)
             }
-            (Function::Strftime(printer), [Timestamp(at)]) => Ok(Str(printer.print(*at, source)?.into())),
-            (Function::Json(extraction), [Str(document)]) => extraction.call(document, source),
-            (Function::IsDistinct { negated }, [left, right]) => {
-                let is_equal = compared(Comparison::Equal, left, right, source)?;
-                Ok(Bool(is_equal.unwrap_or_else(|| is_null(left) && is_null(right)) == *negated))
-            }
+
+            // The compiler has checked the types, so an argument is null or NaN.
             _ => Ok(Null),
         }
     }

@@ -1,4 +1,7 @@
-//! The function table: the names and the usage of each function, and what the compiler calls for it.
+//! The table of SQL's scalar functions: their names, their documentation and their implementations.
+//!
+//! The compiler looks the name of a call up in [`TABLE`], and compiles the call according to its [`Callee`].
+//! To add a function, add a row here, and compute it in `function.rs`.
 
 use embergrid_types::TimeUnit;
 
@@ -9,33 +12,33 @@ use super::{calendar::Field, json::Output, math::Math, record::Demand, text::Tex
 pub(super) enum Callee {
     /// The first argument that is not null.
     Coalesce,
-    /// The texts of the arguments that are not null.
+    /// The arguments that are not null, joined as text.
     Concat,
-    /// A measure of two vectors.
+    /// A distance between two vectors, or their dot product.
     Distance(Distance),
-    /// A function of the calendar.
+    /// A function of dates and times.
     Date(DateCall),
-    /// The time of a number of these units since 1970.
+    /// The time that lies a number of these units after 1970.
     Epoch(TimeUnit),
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
-    /// A field of JSON.
+    /// The value at a path in a JSON text.
     Json(Output),
-    /// Whether the argument is missing.
+    /// Whether the argument is missing: it should have a value that could not be had.
     Missing,
-    /// The time of the query or operation.
+    /// The time at which the query or operation began.
     Now,
     /// Null if two arguments are equal.
     NullIf,
-    /// The constant.
+    /// The constant π.
     Pi,
     /// A search for a regular expression.
     Regex,
-    /// A part of a text that a regular expression finds.
+    /// The part of a text that a regular expression finds.
     RegexExtract,
-    /// The time in a text of some format.
+    /// Parses a time by a format.
     Strptime { or_null: bool },
-    /// The vector of some bytes.
+    /// Reads constant bytes as a vector.
     ToVector,
     /// Null if the argument fails.
     Try,
@@ -45,28 +48,36 @@ pub(super) enum Callee {
     Text(Text),
 }
 
-/// A function of the calendar.
+/// A function of dates and times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DateCall {
+    /// `DATE(x)`.
     Date,
+    /// `DATE_DIFF`.
     Difference,
+    /// A function that extracts one part of a time, such as `YEAR`.
     Field(Field),
-    /// The field that its first argument names.
+    /// `DATE_PART`, whose first argument names the part.
     Part,
     Strftime,
+    /// `CURRENT_DATE`.
     Today,
+    /// `DATE_TRUNC`.
     Truncate,
 }
 
 impl Callee {
-    /// The type that a field takes as the argument with this index; none if that depends on the other
-    /// arguments.
+    /// The type that this function demands of the argument with this index, counted from 0. The fields of a
+    /// connector's record have no declared types, and are converted to it. `None` if the type depends on the
+    /// other arguments.
     pub(super) fn demand(self, index: usize) -> Option<Demand> {
         Some(match self {
             Callee::Concat | Callee::Regex | Callee::RegexExtract | Callee::Strptime { .. } => Demand::Text,
             Callee::Json(_) => Demand::Text,
+            // The third argument of `DATE_TRUNC` is the name of a time zone.
             Callee::Date(DateCall::Truncate) if index == 2 => Demand::Text,
             Callee::Date(_) => Demand::Time,
+            // The second argument of `ROUND` is the number of decimals.
             Callee::Math(Math::Round) if index == 1 => Demand::Integer,
             Callee::Math(_) | Callee::Epoch(_) => Demand::Number,
             Callee::Text(function) => function.demand(index),
@@ -86,16 +97,17 @@ impl Callee {
 /// A row of the function table.
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// The usual name first.
+    /// The names in lower case, with the usual one first.
     pub(super) names: &'static [&'static str],
     pub(super) callee: Callee,
-    /// A call, as documentation writes it.
+    /// An example of a call, for the documentation.
     pub(super) usage: &'static str,
     /// A description of the result.
     pub(super) gives: &'static str,
 }
 
-/// Every function. The reference of expressions lists it.
+/// Every scalar function. A test checks that the reference documentation of expressions agrees with this
+/// table.
 pub(super) const TABLE: &[Entry] = &[
     entry(&["abs"], Callee::Math(Math::Abs), "ABS(x)", "the absolute value"),
     entry(&["acos"], Callee::Math(Math::Acos), "ACOS(x)", "the inverse cosine, in radians"),
@@ -133,7 +145,8 @@ pub(super) const TABLE: &[Entry] = &[
         &["date_diff", "datediff"],
         Callee::Date(DateCall::Difference),
         "DATE_DIFF('unit', start, end)",
-        "how many seconds, minutes, hours, days, months, quarters or years begin after start and up to end, in UTC; a week is seven such days",
+        "how many seconds, minutes, hours, days, months, quarters or years begin after start and up to end, \
+         in UTC; a week is seven such days",
     ),
     entry(
         &["date_part"],
@@ -145,7 +158,8 @@ pub(super) const TABLE: &[Entry] = &[
         &["date_trunc"],
         Callee::Date(DateCall::Truncate),
         "DATE_TRUNC('unit', timestamp [, zone])",
-        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC or in the zone",
+        "the start of the second, minute, hour, day, week (Monday), month, quarter or year, in UTC or in the \
+         zone",
     ),
     entry(
         &["day"],
@@ -178,7 +192,8 @@ pub(super) const TABLE: &[Entry] = &[
         &["hash"],
         Callee::Text(Text::Hash),
         "HASH(x)",
-        "an integer from 0 that never changes: the upper 63 bits of XXH3 of a text, bytes or an integer's digits. `HASH(card) % 100 < 5` samples 5 % of cards",
+        "an integer from 0 that never changes: the upper 63 bits of XXH3 of a text, bytes or an integer's \
+         digits. `HASH(card) % 100 < 5` samples 5 % of cards",
     ),
     entry(&["hour"], Callee::Date(DateCall::Field(Field::Hour)), "HOUR(timestamp)", "the hour, from 0 to 23"),
     entry(
@@ -257,7 +272,8 @@ pub(super) const TABLE: &[Entry] = &[
         &["missing"],
         Callee::Missing,
         "MISSING(x)",
-        "whether x should have a value that could not be had, such as a late score; false for an ordinary null",
+        "whether x should have a value that could not be had, such as a late score; false for an ordinary \
+         null",
     ),
     entry(&["month"], Callee::Date(DateCall::Field(Field::Month)), "MONTH(timestamp)", "the month, from 1"),
     entry(
@@ -365,7 +381,8 @@ pub(super) const TABLE: &[Entry] = &[
         &["try"],
         Callee::Try,
         "TRY(x)",
-        "x, or null if x fails on the values of the row; a missing value stays missing, and the limit of work stays an error",
+        "x, or null if x fails on the values of the row; a missing value stays missing, and the limit of \
+         work stays an error",
     ),
     entry(
         &["try_strptime"],
@@ -386,17 +403,18 @@ const fn entry(
     Entry { names, callee, usage, gives }
 }
 
-/// Every name, for suggestions.
+/// The names of all functions, from which an error message suggests one for a misspelt name.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     TABLE.iter().flat_map(|entry| entry.names).copied()
 }
 
-/// The name of the function that makes a time of a number in this unit, for hints.
+/// The name of the function that converts a number in this unit to a timestamp, for the hints of errors.
 pub fn epoch_function(unit: TimeUnit) -> &'static str {
     TABLE.iter().find(|entry| entry.callee == Callee::Epoch(unit)).map_or("", |entry| entry.names[0])
 }
 
 impl Entry {
+    /// Finds the function with this name, which must be in lower case.
     pub(super) fn named(name: &str) -> Option<&'static Entry> {
         TABLE.iter().find(|entry| entry.names.contains(&name))
     }

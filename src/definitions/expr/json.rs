@@ -1,7 +1,9 @@
-//! Fields of JSON in texts.
+//! Reads fields of JSON that is stored in a text: `->`, `->>` and the `JSON_` functions.
 //!
-//! A document is validated and skipped over, but never built: serde_json does both without recursion, so its
-//! depth takes no stack.
+//! A document is never parsed into a tree. It is validated once, and then each selector of the path scans the
+//! children of the present value for the slice of text that holds the next one. serde_json validates and
+//! skips values without recursion, so a deeply nested document cannot overflow the stack. Each scan is paid
+//! for from the step budget, which bounds the work for a row.
 
 use std::{borrow::Cow, fmt, ops::Range, sync::Arc};
 
@@ -15,27 +17,30 @@ const NO_ARRAY: Fault = Fault::Argument(&(
     "a JSON value is not an array",
     "give the path of an array, or make the result null with TRY(..)",
 ));
-/// The steps of one pass over a value, beside those for each of its bytes and children.
+/// The fixed cost of one pass over a value, in steps.
 const PASS_STEPS: usize = 50;
+/// The additional steps for each byte of the value.
 const BYTE_STEPS: usize = 2;
+/// The additional steps for each member or element that the pass visits.
 const CHILD_STEPS: usize = 30;
 
-/// The result of a function of JSON.
+/// The form in which a JSON function returns the value that it has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Output {
     /// The value, as it is written in the document.
     Json,
-    /// The same, but a string is unquoted, and JSON's null is null.
+    /// As `Json`, but a string is unquoted, and JSON's `null` is SQL's null.
     Text,
     /// The number of elements of an array.
     Length,
 }
 
-/// A step into a value.
+/// One element of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Selector {
+    /// The member of an object with this name.
     Member(String),
-    /// Counted from 0, or from the end if it is negative.
+    /// The element of an array with this index, counted from 0, or from the end if it is negative.
     Element(i64),
 }
 
@@ -50,25 +55,45 @@ pub(super) struct Extraction {
 pub(super) fn parse_path(mut rest: &str) -> Option<Vec<Selector>> {
     let mut path = Vec::new();
     while !rest.is_empty() {
-        let (selector, after) = if let Some(quoted) = rest.strip_prefix(".\"") {
-            let (name, after) = quoted.split_once('"').filter(|(name, _)| !name.contains('\\'))?;
-            (Selector::Member(name.to_owned()), after)
-        } else if let Some(bare) = rest.strip_prefix('.') {
-            let (name, after) = bare.split_at(bare.find(['.', '[']).unwrap_or(bare.len()));
-            (Selector::Member((!name.is_empty() && !name.contains('*')).then(|| name.to_owned())?), after)
-        } else {
-            let (index, after) = rest.strip_prefix('[')?.split_once(']')?;
-            let index = index.strip_prefix('#').filter(|index| index.starts_with('-')).unwrap_or(index);
-            (Selector::Element(index.parse().ok()?), after)
-        };
+        let (selector, after) = parse_selector(rest)?;
         path.push(selector);
         rest = after;
     }
     Some(path)
 }
 
+/// Parses the first selector of a path. Returns it with the text after it.
+fn parse_selector(path: &str) -> Option<(Selector, &str)> {
+    // `."name"`, without escape sequences.
+    if let Some(quoted) = path.strip_prefix(".\"") {
+        let (name, after) = quoted.split_once('"')?;
+        if name.contains('\\') {
+            return None;
+        }
+        return Some((Selector::Member(name.to_owned()), after));
+    }
+
+    // `.name`, which ends where the next selector begins.
+    if let Some(bare) = path.strip_prefix('.') {
+        let end = bare.find(['.', '[']).unwrap_or(bare.len());
+        let (name, after) = bare.split_at(end);
+        if name.is_empty() || name.contains('*') {
+            return None;
+        }
+        return Some((Selector::Member(name.to_owned()), after));
+    }
+
+    // `[index]`. The last element is `[-1]`, which may also be written `[#-1]`.
+    let (index, after) = path.strip_prefix('[')?.split_once(']')?;
+    let index = match index.strip_prefix('#') {
+        Some(from_end) if from_end.starts_with('-') => from_end,
+        _ => index,
+    };
+    Some((Selector::Element(index.parse().ok()?), after))
+}
+
 impl Extraction {
-    /// The result for a document; null if the document lacks the path.
+    /// Evaluates the function on a document. The result is null if the document has no value at the path.
     pub(super) fn call<'v>(&self, document: &Cow<'v, str>, source: &Source<'_>) -> Result<Value<'v>, Fault> {
         let Some(found) = self.find(document, source)? else { return Ok(Value::Null) };
         match (self.output, found.as_bytes()) {
@@ -76,27 +101,29 @@ impl Extraction {
             (Output::Length, _) => Err(NO_ARRAY),
             (Output::Text, b"null") => Ok(Value::Null),
             (Output::Text, [b'"', ..]) => {
-                pass(found, source)?;
-                serde_json::from_str::<String>(found)
-                    .map(|text| Value::Str(text.into()))
-                    .map_err(|_| MALFORMED)
+                spend_pass(found, source)?;
+                let text: String = serde_json::from_str(found).map_err(|_| MALFORMED)?;
+                Ok(Value::Str(text.into()))
             }
             (Output::Json | Output::Text, _) => Ok(slice(document, range_of(found, document))),
         }
     }
 
+    /// Validates a document, and returns the slice of it that holds the value at the path.
     fn find<'d>(&self, document: &'d str, source: &Source<'_>) -> Result<Option<&'d str>, Fault> {
-        pass(document, source)?;
+        spend_pass(document, source)?;
         let mut value = serde_json::from_str::<&RawValue>(document).map_err(|_| MALFORMED)?.get();
+
         for selector in self.path.iter() {
-            let Some(inner) = select(value, selector, source)? else { return Ok(None) };
-            value = inner;
+            let Some(child) = select(value, selector, source)? else { return Ok(None) };
+            value = child;
         }
         Ok(Some(value))
     }
 }
 
-/// A child of a value. Of members with one name it is the last, as in PostgreSQL.
+/// The child of `value` that a selector names. If several members have the name, the last one counts, as in
+/// PostgreSQL.
 fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Result<Option<&'d str>, Fault> {
     let mut found = None;
     match (selector, value.as_bytes()) {
@@ -107,12 +134,12 @@ fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Resul
         })?,
         (&Selector::Element(index), [b'[', ..]) => {
             let wanted = if index < 0 { index + length(value, source)? } else { index };
-            let mut at = 0;
+            let mut position = 0;
             each_child(value, source, |_, child| {
-                if at == wanted {
+                if position == wanted {
                     found = Some(child);
                 }
-                at += 1;
+                position += 1;
             })?;
         }
         _ => {}
@@ -120,6 +147,7 @@ fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Resul
     Ok(found)
 }
 
+/// The number of elements of an array.
 fn length(array: &str, source: &Source<'_>) -> Result<i64, Fault> {
     let mut length = 0;
     each_child(array, source, |_, _| length += 1)?;
@@ -132,26 +160,30 @@ fn each_child<'d>(
     source: &Source<'_>,
     mut visit: impl FnMut(Option<&str>, &'d str),
 ) -> Result<(), Fault> {
-    pass(value, source)?;
+    spend_pass(value, source)?;
+
     let mut count = 0;
     let children = Children(|name: Option<&str>, child: &'d str| {
         count += 1;
         visit(name, child);
     });
     Deserializer::from_str(value).deserialize_any(children).map_err(|_| MALFORMED)?;
+
     source.spend(CHILD_STEPS * count)
 }
 
-fn pass(value: &str, source: &Source<'_>) -> Result<(), Fault> {
+/// Spends the steps of one pass over the text of a value.
+fn spend_pass(value: &str, source: &Source<'_>) -> Result<(), Fault> {
     source.spend(PASS_STEPS + BYTE_STEPS * value.len())
 }
 
-/// The position of a slice within its text.
+/// The byte range of `part` within `whole`, of which it must be a slice.
 fn range_of(part: &str, whole: &str) -> Range<usize> {
     let start = part.as_ptr().addr() - whole.as_ptr().addr();
     start..start + part.len()
 }
 
+/// A serde visitor that calls a closure with the name, if any, and the unparsed text of each child.
 struct Children<F>(F);
 
 impl<'d, F: FnMut(Option<&str>, &'d str)> Visitor<'d> for Children<F> {

@@ -1,4 +1,12 @@
-//! `LIKE`: substring search for each part of a pattern.
+//! Matches the patterns of `LIKE` and `ILIKE`.
+//!
+//! A matcher that tries every length for each `%` can take exponential time. This one splits the pattern at
+//! each `%` into [`Part`]s, each of which matches a fixed number of characters. The first part must begin the
+//! text and the last must end it. Each part between them is found by a substring search, and its first
+//! occurrence is always the best, so the matcher never returns to an earlier part.
+//!
+//! For example, `ab%c__d%e` has the parts `ab`, `c__d` and `e`. The second one has two [`Piece`]s, `c` and
+//! `__d`. The search looks for `c`, and checks at each occurrence whether the other piece follows.
 
 use std::borrow::Cow;
 
@@ -10,7 +18,7 @@ use super::{
     text::{lower, lower_char},
 };
 
-/// The steps of one search beside those for the bytes that it goes through.
+/// The fixed cost of one substring search, in steps of the budget that bounds the work for a row.
 const SEARCH_STEPS: usize = 50;
 
 /// A pattern: `%` is any text, `_` any one character.
@@ -20,20 +28,21 @@ pub(super) struct Pattern {
     first: Part,
     /// The part after each `%`. The last one must end the text.
     others: Vec<Part>,
-    /// Whether case is ignored (`ILIKE`).
+    /// Whether case is ignored (`ILIKE`). The literals are then stored in lower case.
     folded: bool,
 }
 
-/// A part of a pattern without `%`.
+/// A part of a pattern without `%`: a sequence of at least one piece.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Part {
     head: Piece,
     tail: Vec<Piece>,
 }
 
-/// Some `_`, and the literal after them.
+/// A run of `_`, and the literal after it. Either may be empty.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Piece {
+    /// The number of `_`.
     skip: usize,
     literal: String,
 }
@@ -47,48 +56,54 @@ impl Pattern {
             let is_first = parts.len() == 1;
             let part = parts.last_mut()?;
             match char {
-                _ if Some(char) == escape => part.push(chars.next()?, folded),
-                // One `%` after another adds nothing.
+                _ if Some(char) == escape => part.push_literal(chars.next()?, folded),
+                // `%%` means the same as `%`. An empty first part must stay, because a pattern without others
+                // would have to match the whole text.
                 '%' if part.is_empty() && !is_first => {}
                 '%' => parts.push(Part::default()),
-                '_' => part.skip(),
-                _ => part.push(char, folded),
+                '_' => part.push_wildcard(),
+                _ => part.push_literal(char, folded),
             }
         }
+
         let mut parts = parts.into_iter();
         Some(Pattern { first: parts.next()?, others: parts.collect(), folded })
     }
 
-    /// Whether the whole text matches. This takes time by the length of text and pattern. Only `_` between
-    /// literals can make it go back, and then the step budget bounds it.
+    /// Whether the whole text matches.
+    ///
+    /// The time is linear in the lengths of the text and the pattern, unless a `_` stands between literals:
+    /// `%a_b%` is tried at every `a` of the text. The step budget bounds that case.
     pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
         let text = if self.folded { Cow::Owned(lower(text, source)?) } else { Cow::Borrowed(text) };
+
         let Some(mut rest) = self.first.strip_from(&text, source)? else { return Ok(false) };
         let Some((last, between)) = self.others.split_last() else { return Ok(rest.is_empty()) };
+
         // Matching each part at its first occurrence leaves the most text for the parts after it.
         for part in between {
-            match part.find_in(rest, source)? {
-                Some(after) => rest = after,
-                None => return Ok(false),
-            }
+            let Some(after) = part.find_in(rest, source)? else { return Ok(false) };
+            rest = after;
         }
-        last.ends(rest, source)
+        last.is_suffix_of(rest, source)
     }
 }
 
 impl Part {
-    fn push(&mut self, literal: char, folded: bool) {
-        self.last().literal.push(if folded { lower_char(literal) } else { literal });
+    /// Appends a character that matches only itself.
+    fn push_literal(&mut self, literal: char, folded: bool) {
+        self.last_piece().literal.push(if folded { lower_char(literal) } else { literal });
     }
 
-    fn skip(&mut self) {
-        if !self.last().literal.is_empty() {
+    /// Appends a `_`. After a literal, it begins a new piece.
+    fn push_wildcard(&mut self) {
+        if !self.last_piece().literal.is_empty() {
             self.tail.push(Piece::default());
         }
-        self.last().skip += 1;
+        self.last_piece().skip += 1;
     }
 
-    fn last(&mut self) -> &mut Piece {
+    fn last_piece(&mut self) -> &mut Piece {
         self.tail.last_mut().unwrap_or(&mut self.head)
     }
 
@@ -96,7 +111,7 @@ impl Part {
         self.head.skip == 0 && self.head.literal.is_empty()
     }
 
-    /// The text after this part, if it begins with it.
+    /// If `text` begins with this part, returns the text after it.
     fn strip_from<'t>(&self, text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
         match self.head.strip_from(text) {
             Some(after) => self.strip_tail(after, source),
@@ -104,62 +119,69 @@ impl Part {
         }
     }
 
+    /// If `text` begins with the pieces that follow the head, returns the text after them.
     fn strip_tail<'t>(&self, mut text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
         for piece in &self.tail {
             source.spend(1 + piece.skip)?;
-            match piece.strip_from(text) {
-                Some(after) => text = after,
-                None => return Ok(None),
-            }
+            let Some(after) = piece.strip_from(text) else { return Ok(None) };
+            text = after;
         }
         Ok(Some(text))
     }
 
     /// The text after the first occurrence of this part.
     fn find_in<'t>(&self, text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
+        // The leading `_` match any characters, so they only move the place where the search begins.
         let Piece { skip, literal } = &self.head;
-        let mut rest = skipped(text, *skip);
-        while let Some(text) = rest {
-            let found = memmem::find(text.as_bytes(), literal.as_bytes());
+        let mut unsearched = skipped(text, *skip);
+        while let Some(haystack) = unsearched {
+            let found = memmem::find(haystack.as_bytes(), literal.as_bytes());
             source.spend(SEARCH_STEPS)?;
-            source.scan(found.unwrap_or(text.len()))?;
-            let Some(found) = found.map(|at| &text[at..]) else { return Ok(None) };
-            if let Some(after) = self.strip_tail(&found[literal.len()..], source)? {
+            source.scan(found.unwrap_or(haystack.len()))?;
+            let Some(offset) = found else { return Ok(None) };
+
+            let candidate = &haystack[offset..];
+            if let Some(after) = self.strip_tail(&candidate[literal.len()..], source)? {
                 return Ok(Some(after));
             }
-            rest = skipped(found, 1);
+
+            // Occurrences of the literal may overlap, so the search goes on after only one character.
+            unsearched = skipped(candidate, 1);
         }
         Ok(None)
     }
 
-    /// Whether the text ends with this part.
-    fn ends(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
+    /// Whether `text` ends with this part. A part has a fixed number of characters, so there is only one
+    /// place to try.
+    fn is_suffix_of(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
         let chars: usize = std::iter::once(&self.head).chain(&self.tail).map(Piece::chars).sum();
         source.spend(2 * chars)?;
-        let Some(before) = chars.checked_sub(1) else { return Ok(true) };
-        match text.char_indices().nth_back(before) {
-            Some((start, _)) => Ok(self.strip_from(&text[start..], source)?.is_some()),
-            None => Ok(false),
+        if chars == 0 {
+            return Ok(true);
         }
+
+        let Some((start, _)) = text.char_indices().nth_back(chars - 1) else { return Ok(false) };
+        Ok(self.strip_from(&text[start..], source)?.is_some())
     }
 }
 
 impl Piece {
+    /// The number of characters that it matches.
     fn chars(&self) -> usize {
         self.skip + self.literal.chars().count()
     }
 
-    /// The text after this piece, if it begins with it.
+    /// If `text` begins with this piece, returns the text after it.
     fn strip_from<'t>(&self, text: &'t str) -> Option<&'t str> {
         skipped(text, self.skip)?.strip_prefix(self.literal.as_str())
     }
 }
 
-/// The text without its first characters; `None` if it has fewer.
+/// The text without its first `chars` characters; `None` if it has fewer.
 fn skipped(text: &str, chars: usize) -> Option<&str> {
     let mut rest = text.chars();
-    if let Some(before) = chars.checked_sub(1) {
-        rest.nth(before)?;
+    if chars > 0 {
+        rest.nth(chars - 1)?;
     }
     Some(rest.as_str())
 }

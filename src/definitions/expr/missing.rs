@@ -1,9 +1,15 @@
-//! Strict evaluation, in which missing values propagate: that of rules, and of the argument of `MISSING`.
+//! Strict evaluation, in which missing values propagate. It is used for the rules that decide about a row,
+//! and for the argument of `MISSING`.
+//!
+//! A value is *missing* if it should be there but could not be had, such as a late score. Ordinary evaluation
+//! reads it as null, so the rule `score > 0.9` would simply not match, and a payment would be approved
+//! because its model was late. In strict evaluation the rule has no result instead, and the decision falls
+//! back.
 //!
 //! A missing value is a [`Fault::Missing`], so it passes through every operator and function as an error
-//! does. Only `AND`, `OR` and a branch of `CASE` that is not taken can make it irrelevant. This is Kleene's
-//! strong logic: a result that is not a fault is the same for all values that the missing ones could have
-//! had.
+//! does. Only `AND`, `OR` and a branch of `CASE` that is not taken can make it irrelevant:
+//! `score > 0.9 OR amount > 1000` is true for a large amount, whatever the score is. This is Kleene's strong
+//! logic: a result that is not a fault is the same for all values that the missing ones could have had.
 
 use super::{
     Source, Value,
@@ -12,11 +18,16 @@ use super::{
     scope::Stored,
 };
 
-/// The value of `node`, unless it is a column that the row lacks, or NaN.
+/// Evaluates `node`, and fails with [`Fault::Missing`] if it is a column whose value is missing, or if it
+/// gives NaN.
 pub(super) fn eval_strictly<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
-    if matches!((node, &source.value), (Node::Column(at), Stored::Row(row)) if row.lacks(*at)) {
+    if let Node::Column(column) = node
+        && let Stored::Row(row) = &source.value
+        && row.lacks(*column)
+    {
         return Err(Fault::Missing);
     }
+
     match apply(node, source)? {
         Value::Float(number) if number.is_nan() => Err(Fault::Missing),
         value => Ok(value),
@@ -26,17 +37,22 @@ pub(super) fn eval_strictly<'v>(node: &'v Node, source: &Source<'v>) -> Result<V
 /// `MISSING(node)`.
 pub(super) fn is_missing(node: &Node, source: &Source<'_>) -> Result<bool, Fault> {
     match eval(node, &source.strict()) {
+        Ok(_) => Ok(false),
         Err(Fault::Missing) => Ok(true),
-        other => other.map(|_| false),
+        Err(fault) => Err(fault),
     }
 }
 
-/// Whether a condition is true. `NULL AND x` is not, whatever `x` is, although its value depends on `x`.
+/// Whether a condition is true, as opposed to false or null.
+///
+/// This can be known where the value of the condition is not. `NULL AND x` is false or null depending on `x`,
+/// but it is not true even if `x` is missing.
 #[inline]
 pub(super) fn is_true(condition: &Node, source: &Source<'_>) -> Result<bool, Fault> {
     has_truth(condition, true, source)
 }
 
+/// Whether the condition `node` has the value `truth`. A null has neither value.
 #[inline(always)]
 fn has_truth(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
     match test_threshold(node, source) {
@@ -45,40 +61,57 @@ fn has_truth(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Faul
     }
 }
 
+/// [`has_truth`] without its fast path.
 fn has_truth_general(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
     match (node, truth) {
-        (Node::Not(of), _) => has_truth(of, !truth, source),
-        (Node::Or(of), true) | (Node::And(of), false) => any(of, source, |of| has_truth(of, truth, source)),
-        (Node::And(of), true) | (Node::Or(of), false) => {
-            Ok(!any(of, source, |of| Ok(!has_truth(of, truth, source)?))?)
+        (Node::Not(operand), _) => has_truth(operand, !truth, source),
+        // `OR` is true if any operand is true, and `AND` is false if any is false.
+        (Node::Or(operands), true) | (Node::And(operands), false) => {
+            any(operands, source, |operand| has_truth(operand, truth, source))
+        }
+        // `AND` is true if all operands are true, and `OR` is false if all are false.
+        (Node::And(operands), true) | (Node::Or(operands), false) => {
+            let any_differs = any(operands, source, |operand| Ok(!has_truth(operand, truth, source)?))?;
+            Ok(!any_differs)
         }
         _ => Ok(test_general(node, source)? == Some(truth)),
     }
 }
 
-/// Whether any operand of `AND` or `OR` decides it. In strict evaluation, such an operand overrides the
-/// faults of earlier ones.
+/// Whether any operand of `AND` or `OR` decides the result. It stops at the first that does.
+///
+/// In strict evaluation, the fault of an operand is deferred, and is returned only if no later operand
+/// decides. An exhausted step budget ends the evaluation at once.
 #[inline]
 pub(super) fn any(
     operands: &[Node],
     source: &Source<'_>,
     mut decides: impl FnMut(&Node) -> Result<bool, Fault>,
 ) -> Result<bool, Fault> {
-    let mut undecided = Ok(false);
+    let mut deferred = None;
     for operand in operands {
         match decides(operand) {
+            Ok(true) => return Ok(true),
             Ok(false) => {}
-            // A missing operand might have decided, so `TRY` must not see another fault in its place.
-            Err(Fault::Missing) => undecided = Err(Fault::Missing),
-            Err(fault) if source.is_strict && fault != Fault::Steps => undecided = undecided.and(Err(fault)),
-            decided => return decided,
+            // `Missing` replaces an earlier fault. The missing operand might have decided the result, so an
+            // enclosing `TRY` must not get a fault that it would turn into null.
+            Err(Fault::Missing) => deferred = Some(Fault::Missing),
+            Err(fault) if source.is_strict && fault != Fault::Steps => deferred = deferred.or(Some(fault)),
+            Err(fault) => return Err(fault),
         }
     }
-    undecided
+
+    match deferred {
+        Some(fault) => Err(fault),
+        None => Ok(false),
+    }
 }
 
-/// In strict evaluation, fails if one of the operands that a short circuit has skipped is missing, or if the
-/// steps do not suffice to tell.
+/// Checks the operands that `COALESCE`, `IN` or `BETWEEN` has skipped because it knew its result.
+///
+/// In strict evaluation, these operations are missing if any of their operands is. So this fails if a skipped
+/// operand is missing, or if the step budget does not suffice to tell. Other faults of a skipped operand are
+/// ignored.
 pub(super) fn check_skipped<'n>(
     operands: impl IntoIterator<Item = &'n Node>,
     source: &Source<'_>,
@@ -86,8 +119,12 @@ pub(super) fn check_skipped<'n>(
     if !source.is_strict {
         return Ok(());
     }
-    for node in operands.into_iter().filter(|node| !matches!(node, Node::Constant(_))) {
-        if let Err(fault @ (Fault::Missing | Fault::Steps)) = eval(node, source) {
+
+    for operand in operands {
+        if matches!(operand, Node::Constant(_)) {
+            continue;
+        }
+        if let Err(fault @ (Fault::Missing | Fault::Steps)) = eval(operand, source) {
             return Err(fault);
         }
     }

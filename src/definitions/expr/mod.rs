@@ -1,11 +1,21 @@
 //! SQL scalar expressions over packed rows: predicates, derived features, updates and the clauses of a
 //! `SELECT`.
 //!
-//! An expression is parsed by `sqlparser` (at most 16 KiB, nesting bounded before anything recurses),
-//! type-checked once against a schema and evaluated on packed rows; numbers are never allocated. Each
-//! operation is compiled and evaluated once, and a [`StepBudget`] bounds the work for a row. Queries
-//! interpret the tree. The inputs of models, computed columns and rules are compiled further, to the typed
-//! programs of the module `program`.
+//! An expression passes through these stages:
+//!
+//! 1. `parse` turns its text, of at most 16 KiB, into the syntax tree of `sqlparser`. The nesting is bounded
+//!    before anything recurses.
+//! 2. `compile` resolves the names in that tree against a [`Scope`], such as the schema of a map, and checks
+//!    the types. This happens once, and gives an [`Expr`].
+//! 3. `eval` interprets the `Expr` directly on packed rows, as queries do. Numbers are never allocated.
+//! 4. The inputs of models, computed columns and rules are evaluated for every write, so `program` compiles
+//!    them further, to typed register code.
+//!
+//! Expressions come from users, so their cost is bounded. Each operation is compiled and evaluated once, a
+//! [`StepBudget`] limits the work for a row, and the functions in this file estimate the memory that a text
+//! takes once it is compiled.
+//!
+//! # The language
 //!
 #![doc = include_str!("language.md")]
 
@@ -69,10 +79,11 @@ pub use steps::{MAX_ROW_STEPS, StepBudget, TURN_STEPS};
 pub use update::Update;
 pub use value::Value;
 
-/// The memory of a compiled expression, as a multiple of its text. Lists of numbers take the most, 30 to 60.
+/// The memory of a compiled expression, as a multiple of the length of its text. Lists of numbers take the
+/// most: 30 to 60 times their text.
 const COMPILED_SIZE_FACTOR: usize = 48;
-/// The memory of a program for each name or constant in its text, in bytes. An argument of `least` takes the
-/// most: five instructions.
+/// The memory of a [`Program`] for each name or constant in its text, in bytes. An argument of `least` takes
+/// the most: five instructions.
 const PROGRAM_BYTES_PER_WORD: usize = 256;
 
 /// An estimate of the memory of one compiled expression or statement, in bytes.
@@ -80,20 +91,22 @@ pub fn compiled_bytes(sql: &str) -> usize {
     COMPILED_SIZE_FACTOR * sql.len() + regex_bytes(sql)
 }
 
-/// An estimate of the memory of a compiled definition, in bytes. `texts` lists its strings, and is called
-/// only if one of them may have a regular expression.
+/// An estimate of the memory of a compiled definition, such as a map or a binding, in bytes.
+///
+/// `encoded` is the serialized definition. `texts` lists the strings in it, and is called only if one of them
+/// may have a regular expression.
 pub fn compiled_definition_bytes(encoded: &[u8], texts: impl FnOnce() -> Vec<String>) -> usize {
-    let texts = if regex::may_occur_in(encoded) { texts() } else { Vec::new() };
-    COMPILED_SIZE_FACTOR * encoded.len()
-        + program_bytes(encoded)
-        + texts.iter().map(|text| regex_bytes(text)).sum::<usize>()
+    let regexes: usize =
+        if regex::may_occur_in(encoded) { texts().iter().map(|text| regex_bytes(text)).sum() } else { 0 };
+    COMPILED_SIZE_FACTOR * encoded.len() + program_bytes(encoded) + regexes
 }
 
-/// An estimate of the memory of the programs for the expressions among these bytes.
+/// An estimate of the memory of the programs for the expressions in `text`, from its number of words.
 fn program_bytes(text: &[u8]) -> usize {
     let is_separator =
         |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"_'\"".contains(byte);
-    PROGRAM_BYTES_PER_WORD * text.split(is_separator).filter(|word| !word.is_empty()).count()
+    let words = text.split(is_separator).filter(|word| !word.is_empty()).count();
+    PROGRAM_BYTES_PER_WORD * words
 }
 
 /// An upper bound on the memory of the regular expressions of one expression or statement.

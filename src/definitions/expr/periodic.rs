@@ -1,5 +1,9 @@
-//! Static analysis of periodicity: finds the expressions that follow the calendar, such as the hour or the
-//! weekday.
+//! Static analysis of periodicity: finds the expressions that repeat with the calendar, such as the hour or
+//! the weekday.
+//!
+//! Drift detection compares the distribution of a feature in recent rows with a reference. A feature such as
+//! `extract(hour from paid)` would always seem to have drifted, because recent rows cover only a few hours.
+//! So periodic features and rules are left out.
 
 use embergrid_base::row::{Column, Kind, Schema};
 
@@ -10,33 +14,48 @@ use super::{
     node::{Node, Operator},
 };
 
-/// How a value depends on time.
+/// The way in which a value depends on time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dependence {
     Constant,
     /// A function of the timestamp in this column that need not repeat, such as its year.
     Time(usize),
+    /// It reads only repeating parts of timestamps, such as the hour.
     Periodic,
     /// It reads other values, or relates two timestamps.
     Other,
 }
 
-/// Tells which columns and expressions of a schema are periodic functions of its written timestamps.
+impl Dependence {
+    /// The dependence of a value that is computed from two others.
+    fn join(self, other: Dependence) -> Dependence {
+        match (self, other) {
+            (Dependence::Constant, only) | (only, Dependence::Constant) => only,
+            _ if self == other => self,
+            _ => Dependence::Other,
+        }
+    }
+}
+
+/// Tells which columns and expressions of a schema are periodic functions of the timestamps that clients
+/// write. It holds the dependence of each column.
 #[derive(Clone, Debug)]
 pub struct Periodicity(Vec<Dependence>);
 
 impl Periodicity {
-    /// Analyses the columns of a schema. The computed ones come in the order of their evaluation.
+    /// Analyses the columns of a schema. `computed` has the index and the expression of each computed column,
+    /// in the order of their evaluation, because one may read another.
     pub fn new<'a>(schema: &Schema, computed: impl IntoIterator<Item = (usize, &'a Expr)>) -> Self {
-        let of_column = |(at, column): (usize, &Column)| match column.kind {
-            Kind::Timestamp if !column.is_generated() => Dependence::Time(at),
+        let of_column = |(index, column): (usize, &Column)| match column.kind {
+            Kind::Timestamp if !column.is_generated() => Dependence::Time(index),
             _ => Dependence::Other,
         };
-        let mut columns = Periodicity(schema.columns().iter().enumerate().map(of_column).collect());
-        for (at, expression) in computed {
-            columns.0[at] = columns.dependence(expression.node());
+        let mut periodicity = Periodicity(schema.columns().iter().enumerate().map(of_column).collect());
+
+        for (index, expression) in computed {
+            periodicity.0[index] = periodicity.dependence(expression.node());
         }
-        columns
+        periodicity
     }
 
     /// Whether a column is a periodic function of time.
@@ -50,31 +69,35 @@ impl Periodicity {
     }
 
     fn dependence(&self, node: &Node) -> Dependence {
-        let wraps_around = match node {
-            Node::Column(at) => return self.0.get(*at).copied().unwrap_or(Dependence::Other),
-            Node::Key { .. } | Node::This | Node::Slot(_) | Node::Attached(_) => return Dependence::Other,
-            // A zone from another column only shifts the period.
+        match node {
+            Node::Column(column) => self.0.get(*column).copied().unwrap_or(Dependence::Other),
+            Node::Key { .. } | Node::This | Node::Slot(_) | Node::Attached(_) => Dependence::Other,
+            // Only the time counts here. A zone, even one from another column, only shifts the period.
             Node::Call {
                 function: Function::AtTimeZone { .. } | Function::TruncateInZone { .. },
-                of,
+                of: arguments,
                 ..
-            } => return self.dependence(&of[0]),
-            Node::Call { function: Function::Extract(field), .. } => {
-                !matches!(field, Field::Year | Field::Epoch)
+            } => self.dependence(&arguments[0]),
+            _ => {
+                let mut joined = Dependence::Constant;
+                node.each_operand(&mut |operand| joined = joined.join(self.dependence(operand)));
+                match joined {
+                    Dependence::Time(_) if wraps_around(node) => Dependence::Periodic,
+                    _ => joined,
+                }
             }
-            Node::Call { function: Function::Strftime(printer), .. } => !printer.has_year,
-            Node::Arithmetic { op: Operator::Remainder, right, .. } => matches!(**right, Node::Constant(_)),
-            _ => false,
-        };
-        let mut joined = Dependence::Constant;
-        node.each_operand(&mut |operand| {
-            joined = match (joined, self.dependence(operand)) {
-                (Dependence::Constant, only) | (only, Dependence::Constant) => only,
-                (first, second) if first == second => first,
-                _ => Dependence::Other,
-            };
-        });
-        if wraps_around && matches!(joined, Dependence::Time(_)) { Dependence::Periodic } else { joined }
+        }
+    }
+}
+
+/// Whether an operation turns a growing operand into a repeating value, as `extract(hour from x)` and
+/// `x % 86400` do.
+fn wraps_around(node: &Node) -> bool {
+    match node {
+        Node::Call { function: Function::Extract(field), .. } => !matches!(field, Field::Year | Field::Epoch),
+        Node::Call { function: Function::Strftime(printer), .. } => !printer.has_year,
+        Node::Arithmetic { op: Operator::Remainder, right, .. } => matches!(**right, Node::Constant(_)),
+        _ => false,
     }
 }
 

@@ -1,4 +1,8 @@
-//! Conditions on rows.
+//! [`Predicate`]: an expression that is a condition on rows, such as a `WHERE` clause or a rule.
+//!
+//! Beside evaluating a condition, this file finds the constants that it requires of a key or a column. With
+//! them, a query can read a few keys instead of scanning, and a write wakes only the subscriptions that it
+//! may concern.
 
 use embergrid_types::{Error, Result, shown_name};
 
@@ -11,7 +15,7 @@ use super::{
     value::{Type, Value},
 };
 
-/// An expression that is true or false, or unknown.
+/// An expression that is true, false or null.
 #[derive(Clone, Debug)]
 pub struct Predicate(pub(super) Expr);
 
@@ -36,17 +40,17 @@ impl Predicate {
         self.0.text()
     }
 
-    /// The columns it reads, in order.
+    /// The distinct columns that it reads, ascending.
     pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.0.columns()
     }
 
-    /// Whether it is a periodic function of timestamps.
+    /// Whether it depends only on repeating parts of timestamps, such as the hour.
     pub fn is_periodic(&self, columns: &Periodicity) -> bool {
         columns.is_periodic(&self.0)
     }
 
-    /// Its value in three-valued logic: none if it is null.
+    /// Evaluates the condition in three-valued logic: `None` is null.
     ///
     /// # Errors
     /// Those of [`Expr::eval`].
@@ -66,8 +70,8 @@ impl Predicate {
             .map_err(|fault| fault.explain(self.text()))
     }
 
-    /// Whether it is true as a rule. None if it fails, or depends on a
-    /// [missing](embergrid_base::row::RowRef::is_missing) value. This is the oracle for compiled rules.
+    /// Whether it is true as a rule. `None` if it fails, or depends on a
+    /// [missing](embergrid_base::row::RowRef::is_missing) value. Tests compare compiled rules with this.
     #[cfg(test)]
     pub(super) fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
         self.0.admit(source).and_then(|node| missing::is_true(node, &source.strict())).ok()
@@ -78,42 +82,53 @@ impl Predicate {
         self.0.node().any(|node| matches!(node, Node::IsMissing(_)))
     }
 
-    /// Constants of which the key equals one in every matching row. `None` if it finds none, or the key has
-    /// no declared type.
+    /// The values that the key can have in a matching row: 1 and 2 for `__key IN (1, 2) AND amount > 0`.
+    /// `None` if the condition does not restrict the key to constants, or if the key has no declared type.
     pub fn key_values(&self) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &|node| matches!(node, Node::Key { declared: Some(_) }))
     }
 
-    /// The same for a column.
+    /// Like [`key_values`](Self::key_values), for a column.
     pub fn column_values(&self, column: usize) -> Option<Vec<&Value<'static>>> {
         required_values(self.0.node(), &|node| *node == Node::Column(column))
     }
 }
 
-/// Constants of which the subject equals one wherever `condition` is true.
+/// Finds constants such that the subject, a key or a column, equals one of them wherever `condition` is true.
+/// An empty list means that the condition is never true, and `None` that no such list was found.
 fn required_values<'n>(
     condition: &'n Node,
     is_subject: &dyn Fn(&Node) -> bool,
 ) -> Option<Vec<&'n Value<'static>>> {
-    let constant = |node: &'n Node| if let Node::Constant(value) = node { Some(value) } else { None };
-    let required = |term| required_values(term, is_subject);
-    let values = match condition {
-        Node::Constant(Value::Null | Value::Bool(false)) => Some(Vec::new()),
-        Node::Call { function: Function::In { set, negated: false }, of, .. } if is_subject(&of[0]) => {
-            Some(set.values().iter().collect())
+    let mut values: Vec<&'n Value<'static>> = match condition {
+        Node::Constant(Value::Null | Value::Bool(false)) => Vec::new(),
+        Node::Compare { op: Comparison::Equal, left, right } if is_subject(left) => vec![as_constant(right)?],
+        Node::Compare { op: Comparison::Equal, left, right } if is_subject(right) => vec![as_constant(left)?],
+        Node::In { of: operand, list, negated: false } if is_subject(operand) => {
+            list.iter().map(|comparand| as_constant(&comparand.node)).collect::<Option<Vec<_>>>()?
         }
-        Node::Compare { op: Comparison::Equal, left, right } if is_subject(left) => {
-            Some(vec![constant(right)?])
+        Node::Call { function: Function::In { set, negated: false }, of: arguments, .. }
+            if is_subject(&arguments[0]) =>
+        {
+            set.values().iter().collect()
         }
-        Node::Compare { op: Comparison::Equal, left, right } if is_subject(right) => {
-            Some(vec![constant(left)?])
+        // All terms must be true, so the list of any one will do. The shortest is the most selective.
+        Node::And(terms) => {
+            terms.iter().filter_map(|term| required_values(term, is_subject)).min_by_key(Vec::len)?
         }
-        Node::In { of, list, negated: false } if is_subject(of) => {
-            list.iter().map(|comparand| constant(&comparand.node)).collect()
+        // Any term may be the true one, so each needs a list.
+        Node::Or(terms) => {
+            let lists = terms.iter().map(|term| required_values(term, is_subject));
+            lists.collect::<Option<Vec<_>>>()?.concat()
         }
-        Node::And(terms) => terms.iter().filter_map(required).min_by_key(Vec::len),
-        Node::Or(terms) => Some(terms.iter().map(required).collect::<Option<Vec<_>>>()?.concat()),
-        _ => None,
+        _ => return None,
     };
-    values.map(|values| values.into_iter().filter(|value| **value != Value::Null).collect())
+
+    // Nothing equals null.
+    values.retain(|value| **value != Value::Null);
+    Some(values)
+}
+
+fn as_constant(node: &Node) -> Option<&Value<'static>> {
+    if let Node::Constant(value) = node { Some(value) } else { None }
 }

@@ -1,7 +1,12 @@
-//! Regular expressions, in the part of RE2's syntax that compiles in bounded time.
+//! Regular expressions for `~`, `REGEXP_LIKE` and `REGEXP_EXTRACT`.
 //!
-//! A Pike VM matches them: it keeps no state between rows, and its work is at most its edges times the bytes
-//! of the text.
+//! Patterns come from users, so the time and the memory of both compiling and matching must be bounded. The
+//! syntax is the part of RE2's that compiles in bounded time; [`Translator`] refuses the rest, and rewrites
+//! what Rust's syntax would read differently.
+//!
+//! A Pike VM matches the patterns by simulating their NFA. It keeps no state between rows, and its work is at
+//! most the edges of the NFA times the bytes of the text. That worst case is taken from the step budget,
+//! which bounds the work for a row, before a search begins.
 
 use std::ops::Range;
 
@@ -17,19 +22,19 @@ use regex_syntax::ast::{
 
 use super::{eval::Fault, function::Function, node::Node, scope::Source};
 
-/// The memory of all regular expressions of one expression, update or statement, in bytes.
+/// The most memory for all regular expressions of one expression, update or statement, in bytes.
 pub(super) const MAX_BYTES: usize = 64 << 10;
-pub(super) const TOO_LARGE: &str = "regular expressions may compile to 64 KiB together; test a length with LENGTH(text), not with `.{1,255}`";
+pub(super) const TOO_LARGE: &str = "regular expressions may compile to 64 KiB together; test a length with \
+    LENGTH(text), not with `.{1,255}`";
 /// The deepest nesting, which bounds the recursion of the compiler.
 const MAX_NESTING: u32 = 24;
-/// The most characters of a range whose case is ignored. Case folding visits each of them.
+/// The most characters in a range such as `[a-z]` if case is ignored. Case folding visits each of them.
 const MAX_FOLDED_RANGE: u32 = 512;
-/// The steps to allocate the memory of a search.
-const SEARCH_STEPS: usize = 200;
-
-/// The most groups of a pattern from which one is extracted. A search keeps the offsets of each for every
-/// state.
+/// The most capture groups of a pattern from which one is extracted. A search keeps the offsets of each group
+/// for every state.
 const MAX_GROUPS: usize = 9;
+/// The fixed cost of a search in steps, for allocating its memory.
+const SEARCH_STEPS: usize = 200;
 
 /// A compiled regular expression.
 #[derive(Clone, Debug)]
@@ -52,17 +57,26 @@ impl PartialEq for Regex {
 }
 
 impl Regex {
-    /// Compiles a pattern, or says why it cannot.
+    /// Compiles a pattern, or says why it cannot. `group` is the capture group to extract, or 0 for the whole
+    /// match.
     pub(super) fn new(pattern: &str, ignores_case: bool, group: usize) -> Result<Regex, String> {
         check_expression_length(pattern).map_err(|_| TOO_LARGE)?;
-        let (pattern, ignores_case) =
-            pattern.strip_prefix("(?i)").map_or((pattern, ignores_case), |rest| (rest, true));
+        // A leading `(?i)` is the only flag that is supported.
+        let (pattern, ignores_case) = match pattern.strip_prefix("(?i)") {
+            Some(rest) => (rest, true),
+            None => (pattern, ignores_case),
+        };
+
+        // The pattern is parsed twice: once to check and translate it, and once more to compile the
+        // translation.
         let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(pattern);
         let tree = tree.map_err(|error| error.kind().to_string())?;
-        let translated =
-            ast::visit(&tree, Translator { pattern, ignores_case, copied: 0, out: String::new() })?;
+        let translator = Translator { pattern, ignores_case, copied: 0, out: String::new() };
+        let translated = ast::visit(&tree, translator)?;
         let syntax = syntax::Config::new().case_insensitive(ignores_case).dot_matches_new_line(true);
         let hir = syntax::parse_with(&translated, &syntax).map_err(|error| error.to_string())?;
+
+        // Tracking groups makes a search slower, so they are tracked only if one is to be extracted.
         let groups = if group == 0 { 0 } else { hir.properties().explicit_captures_len() };
         if group > groups {
             return Err(format!("it has no group {group}"));
@@ -71,18 +85,24 @@ impl Regex {
             return Err(format!("it has more than {MAX_GROUPS} groups; write the others as `(?:..)`"));
         }
         let captures = if group == 0 { WhichCaptures::Implicit } else { WhichCaptures::All };
+
         let machine = Compiler::new()
             .configure(Config::new().which_captures(captures).nfa_size_limit(Some(2 * MAX_BYTES)))
             .build_from_hir(&hir)
             .and_then(PikeVM::new_from_nfa)
-            .map_err(|error| {
-                error.size_limit().map_or_else(|| error.to_string(), |_| TOO_LARGE.to_owned())
+            .map_err(|error| match error.size_limit() {
+                Some(_) => TOO_LARGE.to_owned(),
+                None => error.to_string(),
             })?;
-        let byte_steps = machine.get_nfa().states().iter().map(|state| state_steps(state) + groups).sum();
-        let reach = hir.properties().maximum_len().filter(|_| machine.get_nfa().is_always_start_anchored());
+
+        // In the worst case, every state is active at every byte.
+        let nfa = machine.get_nfa();
+        let byte_steps = nfa.states().iter().map(|state| state_steps(state) + groups).sum();
+        let reach = if nfa.is_always_start_anchored() { hir.properties().maximum_len() } else { None };
         Ok(Regex { pattern: pattern.into(), ignores_case, group, machine, byte_steps, reach })
     }
 
+    /// The memory of the compiled pattern, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.machine.get_nfa().memory_usage()
     }
@@ -93,17 +113,23 @@ impl Regex {
         Ok(self.machine.is_match(&mut self.machine.create_cache(), text))
     }
 
-    /// The bytes of its group in the first match; an empty range without one.
+    /// The byte range of the chosen group in the first match, or an empty range without a match. It is always
+    /// a valid range of `text`, so the caller can slice by it.
     pub(super) fn extract(&self, text: &str, source: &Source<'_>) -> Result<Range<usize>, Fault> {
         source.spend(self.steps(text))?;
+
         let mut captures = self.machine.create_captures();
         self.machine.captures(&mut self.machine.create_cache(), text, &mut captures);
-        let range = captures.get_group(self.group).map(|span| span.range());
-        Ok(range.filter(|range| text.get(range.clone()).is_some()).unwrap_or_default())
+        match captures.get_group(self.group) {
+            Some(span) if text.get(span.range()).is_some() => Ok(span.range()),
+            _ => Ok(0..0),
+        }
     }
 
+    /// The steps of a search in `text`, in the worst case.
     fn steps(&self, text: &str) -> usize {
-        SEARCH_STEPS + self.byte_steps * (text.len().min(self.reach.unwrap_or(usize::MAX)) + 1)
+        let bytes_read = text.len().min(self.reach.unwrap_or(usize::MAX));
+        SEARCH_STEPS + self.byte_steps * (bytes_read + 1)
     }
 }
 
@@ -116,7 +142,7 @@ fn state_steps(state: &State) -> usize {
     }
 }
 
-/// The memory of the regular expressions in a tree.
+/// The memory of the regular expressions in a tree, in bytes.
 pub(super) fn bytes_in(tree: &Node) -> usize {
     let mut bytes = 0;
     tree.walk(&mut |node| {
@@ -133,22 +159,28 @@ pub(super) fn may_occur_in(bytes: &[u8]) -> bool {
     bytes.contains(&b'~') || bytes.windows(PREFIX.len()).any(|word| word.eq_ignore_ascii_case(PREFIX))
 }
 
-/// Restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. Refuses what only Rust's syntax has, and what
-/// is slow to compile.
+/// Translates a pattern from RE2's syntax to Rust's, by copying it with some spans replaced.
+///
+/// It restricts `\d`, `\s`, `\w` and `\b` to ASCII, as RE2 does. It refuses the constructs that only Rust's
+/// syntax has, and those that are slow to compile.
 struct Translator<'p> {
     pattern: &'p str,
     ignores_case: bool,
-    /// The bytes of the pattern that `out` covers.
+    /// The number of bytes of the pattern that have been translated.
     copied: usize,
+    /// Their translation.
     out: String,
 }
 
 impl Translator<'_> {
-    fn replace(&mut self, span: &Span, with: &str) {
-        self.out.extend([&self.pattern[self.copied..span.start.offset], with]);
+    /// Copies the pattern up to `span`, and writes `replacement` in place of the span.
+    fn replace(&mut self, span: &Span, replacement: &str) {
+        self.out.push_str(&self.pattern[self.copied..span.start.offset]);
+        self.out.push_str(replacement);
         self.copied = span.end.offset;
     }
 
+    /// Replaces a class such as `\d` with its ASCII form, `[[:digit:]]`.
     fn replace_class(&mut self, class: &ClassPerl) {
         let name = match class.kind {
             ClassPerlKind::Digit => "digit",
@@ -197,6 +229,8 @@ impl Visitor for Translator<'_> {
     }
 
     fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+        // A wide item has too many characters to fold their case. A negated class covers nearly all of
+        // Unicode.
         let is_wide = match item {
             ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_) => return self.refuse(item.span()),
             ClassSetItem::Range(range) => {
@@ -212,6 +246,7 @@ impl Visitor for Translator<'_> {
         if is_wide && self.ignores_case { self.refuse(item.span()) } else { Ok(()) }
     }
 
+    /// Refuses set operations such as `[a-z&&b]`, which RE2 does not have.
     fn visit_class_set_binary_op_pre(&mut self, operation: &ClassSetBinaryOp) -> Result<(), String> {
         self.refuse(&operation.span)
     }

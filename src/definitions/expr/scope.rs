@@ -1,4 +1,7 @@
-//! The names that an expression may use, and the row that it is evaluated on.
+//! The environment of an expression: a [`Scope`] when it is compiled, and a [`Source`] when it is evaluated.
+//!
+//! The scope has the names that the expression may use. The `Source` has the values behind those names,
+//! usually a row with its key, and the step budget that bounds the work for that row.
 
 use embergrid_base::row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema};
 use embergrid_types::{KeyKind, KeyRef, Timestamp};
@@ -10,9 +13,9 @@ static NO_PARAMETERS: Parameters = Parameters::new();
 /// The names that an expression may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'s> {
-    /// `None` for a plain map.
+    /// The columns; `None` for a plain map, whose values are just bytes.
     pub(super) schema: Option<&'s Schema>,
-    /// `None` where the map takes any key.
+    /// The type of the key; `None` where the map takes any key.
     pub(super) key: Option<KeyKind>,
     /// Another name for `__key`.
     pub(super) key_name: Option<&'s str>,
@@ -22,12 +25,12 @@ pub struct Scope<'s> {
 }
 
 impl<'s> Scope<'s> {
-    /// The columns of a feature map and `__key`.
+    /// The scope of a feature map: its columns, and `__key`.
     pub fn feature(schema: &'s Schema, key: Option<KeyKind>) -> Self {
         Scope { schema: Some(schema), ..Scope::plain(key) }
     }
 
-    /// `this`, the bytes of a plain map's value, and `__key`.
+    /// The scope of a plain map: `this` for the bytes of a value, and `__key`.
     pub fn plain(key: Option<KeyKind>) -> Self {
         Scope { schema: None, key, key_name: None, now: None, parameters: &NO_PARAMETERS }
     }
@@ -51,22 +54,29 @@ impl<'s> Scope<'s> {
     }
 }
 
-/// The row and key that an expression is evaluated on.
+/// The input of one evaluation: usually a row and its key.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     pub(super) value: Stored<'a>,
     pub(super) key: KeyRef<'a>,
+    /// The values that a query has computed for the row outside of its expressions, such as predictions.
     pub(super) attached: &'a [Value<'a>],
     steps: &'a StepBudget,
-    /// Whether a missing value is a [`Fault::Missing`], as in rules. Otherwise it reads as it is stored.
+    /// Whether a missing value, such as a late score, is a [`Fault::Missing`], as in rules. Otherwise it
+    /// reads as it is stored.
     pub(super) is_strict: bool,
 }
 
+/// The data that the names in an expression read.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stored<'a> {
+    /// A row of a feature map.
     Row(RowRef<'a>),
+    /// The value of a plain map.
     Plain(&'a [u8]),
+    /// The keys and the aggregates of one group of a query.
     Group(&'a [Scalar<'a>]),
+    /// The fields of a record that a connector has read.
     Record(&'a [Argument<'a>]),
 }
 
@@ -82,7 +92,7 @@ impl<'a> Source<'a> {
         Source { attached, ..self }
     }
 
-    /// The same row, on which missing values propagate.
+    /// The same row for strict evaluation, in which missing values propagate.
     pub(super) fn strict(self) -> Self {
         Source { is_strict: true, ..self }
     }
@@ -92,17 +102,18 @@ impl<'a> Source<'a> {
         Source { value: Stored::Plain(value), key, attached: &[], steps, is_strict: false }
     }
 
-    /// A group of a query: the values of its keys, then those of its aggregates.
+    /// A group of a query: the values of its keys, then those of its aggregates. A group has no `__key`, so a
+    /// dummy stands in.
     pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
         Source { value: Stored::Group(values), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
     }
 
-    /// The fields of a record.
+    /// The fields of a record, which has no `__key` either.
     pub(super) fn record(fields: &'a [Argument<'a>], steps: &'a StepBudget) -> Self {
         Source { value: Stored::Record(fields), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
     }
 
-    /// Its row; none for a plain value or a group.
+    /// The row; `None` for a plain value, a group or a record.
     pub(crate) fn as_row(&self) -> Option<RowRef<'a>> {
         if let Stored::Row(row) = self.value { Some(row) } else { None }
     }
@@ -117,24 +128,24 @@ impl<'a> Source<'a> {
         self.steps
     }
 
-    /// Takes steps for work that is about to be done.
+    /// Spends steps for work that is about to be done. Fails if the budget does not suffice.
     #[inline]
     pub(super) fn spend(&self, steps: usize) -> Result<(), Fault> {
         if self.steps.spend(steps as u64) { Ok(()) } else { Err(Fault::Steps) }
     }
 
-    /// Takes the steps to compare, search or copy so many bytes, which goes at the speed of memory.
+    /// Spends the steps to compare, search or copy this many bytes, which goes at the speed of memory.
     pub(super) fn scan(&self, bytes: usize) -> Result<(), Fault> {
         self.spend(bytes / 8)
     }
 
-    /// Takes the steps to go through a text by character: to change its case, or to parse it.
+    /// Spends the steps to go through a text character by character, as for changing its case or parsing it.
     pub(super) fn convert(&self, text: &str) -> Result<(), Fault> {
         self.spend(if text.is_ascii() { text.len() } else { 4 * text.len() })
     }
 }
 
-/// Refuses a value that no row could hold, before it is made.
+/// Refuses a length that no row could hold. Where possible, callers check it before they allocate the value.
 pub(super) fn check_length(bytes: usize) -> Result<(), Fault> {
     if bytes > MAX_ROW_BYTES { Err(Fault::TooLong) } else { Ok(()) }
 }

@@ -1,4 +1,5 @@
-//! A type-checked `SELECT`.
+//! A type-checked `SELECT`: the result of compiling a [`ParsedSelect`], from which a query is planned and
+//! run.
 
 use embergrid_base::row::{Column, Parameter};
 use embergrid_types::{Result, SchemaId};
@@ -8,10 +9,11 @@ use super::{
 };
 
 /// The clauses of a query, in the order of their evaluation. With a grouping, `order` and `outputs` are
-/// evaluated on groups.
+/// evaluated on groups, and otherwise on rows.
 #[derive(Debug)]
 pub struct Select {
-    /// The values that its expressions expect to be attached to a row.
+    /// The values that the query must compute for each row before its expressions can read them, such as
+    /// predictions.
     pub attachments: Vec<Attachment>,
     /// `WHERE`.
     pub filter: Option<Predicate>,
@@ -21,7 +23,8 @@ pub struct Select {
     pub order: Vec<(Expr, Direction)>,
     /// The columns of the result, at least one, with their values.
     pub outputs: Vec<(Column, Expr)>,
-    /// `DISTINCT` beside `GROUP BY`. Without that, `DISTINCT` is the grouping.
+    /// Whether it has both `DISTINCT` and `GROUP BY`. Without `GROUP BY`, `DISTINCT` is compiled to a
+    /// grouping.
     pub has_distinct_groups: bool,
     /// `OFFSET`.
     pub offset: u64,
@@ -31,23 +34,26 @@ pub struct Select {
     pub parameter_bytes: usize,
 }
 
-/// What a statement is compiled with, beside its [`Scope`].
+/// The inputs for compiling a statement, beside its [`Scope`].
 pub struct SelectContext<'a> {
     /// The map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a
     /// statement keeps its meaning when the map gains columns.
     pub began_under: Option<SchemaId>,
-    /// The models and bindings.
+    /// The models and bindings that the statement may name.
     pub models: &'a dyn Models,
-    /// The values of the calls of `predict` that read no column, as far as they have run.
+    /// The results of the calls of `predict` that read no column and have already run. See [`Staged`].
     pub predicted: &'a [(CallSite, Parameter)],
 }
 
 /// The outcome of a compilation that may have to wait for a model.
+///
+/// A call of `predict` that reads no column has one value for the whole query, so it is compiled to a
+/// constant. The compiler cannot run a model, so it stops at such a call, and hands it to its caller.
 #[derive(Debug)]
 pub enum Staged<T, P> {
     /// The statement is compiled.
     Ready(T),
-    /// This call reads no column. Run it on a row without columns, add its value to
+    /// The compiler needs the value of this call. Run it on a row without columns, add its value to
     /// [`SelectContext::predicted`], and compile again.
     Needs(CallSite, P),
 }
@@ -66,7 +72,8 @@ impl Select {
         compile::select(parsed, scope, context)
     }
 
-    /// The number of rows up to the last that is returned; none without a limit.
+    /// The number of rows that the query must find, including those that `OFFSET` skips. `None` without a
+    /// limit.
     pub fn rows_needed(&self) -> Option<u64> {
         self.limit.map(|limit| if limit == 0 { 0 } else { limit.saturating_add(self.offset) })
     }

@@ -1,7 +1,11 @@
-//! The syntax of statements.
+//! Parses statements: `SELECT`, `EXPLAIN`, `SHOW TABLES` and `DESCRIBE`.
 //!
-//! sqlparser reads the expressions, and this file the clauses between them. So a clause that is not listed
-//! here is a syntax error, and cannot be ignored.
+//! sqlparser reads only the expressions, and the recursive descent parser in this file reads the clauses
+//! between them. sqlparser's own statements have many clauses that are not supported here, and each would
+//! have to be refused explicitly. This way, a clause that is not listed here is a syntax error, and cannot be
+//! silently ignored.
+//!
+//! The result is syntax only. `Select::compile` resolves its names and checks its types.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,13 +21,17 @@ use super::{
     select::Direction,
 };
 
-const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] \
-                       [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
-const ONE_MAP: &str = "a query reads one map: in Python, `grid.duckdb()` gives a DuckDB connection in which every map is a table";
+/// The hint of a syntax error.
+const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] \
+    [HAVING ..] [ORDER BY ..] [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
+/// The hint for SQL that is valid but not supported, such as a join.
+const ONE_MAP: &str = "a query reads one map: in Python, `grid.duckdb()` gives a DuckDB connection in which \
+    every map is a table";
 /// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an
 /// expression in other dialects.
-const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER INTERSECT INTO ISNULL JOIN LEFT \
-                        LIMIT NATURAL NOT NOTNULL NULL OFFSET ON OR ORDER OVER QUALIFY RIGHT SELECT UNION USING WHERE WINDOW WITH";
+const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER \
+    INTERSECT INTO ISNULL JOIN LEFT LIMIT NATURAL NOT NOTNULL NULL OFFSET ON OR ORDER OVER QUALIFY RIGHT \
+    SELECT UNION USING WHERE WINDOW WITH";
 
 /// A parsed statement.
 #[derive(Debug)]
@@ -47,6 +55,7 @@ pub struct ParsedSelect {
     pub parameters: BTreeSet<String>,
     /// Whether it calls `predict`, which also reads the parameters that are named like its model's features.
     pub calls_predict: bool,
+    /// The alias of the map, as in `FROM payments p`.
     alias: Option<String>,
     pub(super) is_distinct: bool,
     pub(super) items: Vec<Item>,
@@ -64,7 +73,7 @@ impl ParsedSelect {
         self.map.is_some() && self.filter.is_none()
     }
 
-    /// The name by which its expressions know the map.
+    /// The name that qualifies a column, as `p` does in `p.amount`: the map's alias, or else its name.
     pub(super) fn qualifier(&self) -> Option<&str> {
         self.alias.as_deref().or(self.map.as_deref())
     }
@@ -91,10 +100,11 @@ pub(super) enum OrderBy {
 pub(super) enum Item {
     /// `*`, or `qualifier.*`.
     Wildcard(Option<String>),
+    /// An expression, with the name of its column in the result.
     Named(String, Term),
 }
 
-/// An expression with its text.
+/// An expression with its text, in which each run of spaces and comments is one space.
 #[derive(Clone, Debug)]
 pub(super) struct Term {
     pub(super) tree: Arc<Expr>,
@@ -108,20 +118,27 @@ impl Statement {
     /// `invalid`, with the position, for a syntax error and for all SQL that is not supported.
     pub fn parse(text: &str) -> Result<Statement> {
         let dialect = Sql::default();
-        let mut clauses = Clauses(parser(text, &dialect)?);
+        let mut clauses = Clauses { parser: parser(text, &dialect)? };
         clauses.refuse_windows()?;
-        clauses.statement().map_err(|error| clauses.second_source().unwrap_or(error))
+
+        // A join or a subquery causes a syntax error. Naming the construct is more helpful than that error.
+        clauses.statement().map_err(|error| clauses.join_or_subquery_error().unwrap_or(error))
     }
 }
 
-struct Clauses<'a>(Parser<'a>);
+/// The parser of a statement's clauses. A method that is named after a part of the grammar reads that part.
+struct Clauses<'a> {
+    /// Holds the tokens and the position in them, and reads the expressions.
+    parser: Parser<'a>,
+}
 
 impl Clauses<'_> {
     fn statement(&mut self) -> Result<Statement> {
         let statement = if self.accept("SHOW") {
-            self.expect("TABLES").map(|()| Statement::ShowTables)?
+            self.expect("TABLES")?;
+            Statement::ShowTables
         } else if self.accept("DESCRIBE") || self.accept("DESC") {
-            Statement::Describe(self.map()?)
+            Statement::Describe(self.map_name()?)
         } else if ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| is_word(self.peek(), verb)) {
             return Err(self.expected("SELECT").hint(
                 "a statement only reads: write with `map put`, `execute`, `job update` or `map remove`",
@@ -131,7 +148,8 @@ impl Clauses<'_> {
         } else {
             Statement::Select(self.select()?.into())
         };
-        let _ = self.0.consume_token(&Token::SemiColon);
+
+        let _ = self.parser.consume_token(&Token::SemiColon);
         if *self.peek() == Token::EOF { Ok(statement) } else { Err(self.expected("the end of the query")) }
     }
 
@@ -144,31 +162,29 @@ impl Clauses<'_> {
                 .hint("in place of DISTINCT ON, write GROUP BY with `arg_max`"));
         }
         let items = self.list(Self::item)?;
-        let map = self.accept("FROM").then(|| self.map()).transpose()?;
+
+        let map = if self.accept("FROM") { Some(self.map_name()?) } else { None };
         let alias = if map.is_some() { self.alias("a name for the map")? } else { None };
+        // `FROM a, b` is a join too.
         if *self.peek() == Token::Comma {
-            return Err(unsupported("joins", self.0.peek_token_ref()));
+            return Err(unsupported("joins", self.parser.peek_token_ref()));
         }
-        let filter = self.accept("WHERE").then(|| self.term()).transpose()?;
-        let group_by = match self.accept_by("GROUP")? {
-            true if self.accept("ALL") => GroupBy::All,
-            true => GroupBy::Terms(self.list(Self::term)?),
-            false => GroupBy::Terms(Vec::new()),
-        };
-        let having = self.accept("HAVING").then(|| self.term()).transpose()?;
-        let order_by = match self.accept_by("ORDER")? {
-            true if self.accept("ALL") => OrderBy::All(self.direction()?),
-            true => OrderBy::Terms(self.list(|clauses| Ok((clauses.term()?, clauses.direction()?)))?),
-            false => OrderBy::Terms(Vec::new()),
-        };
-        let (limit, offset) = match self.offset()? {
-            Some(offset) => (self.limit()?, Some(offset)),
-            None => (self.limit()?, self.offset()?),
-        };
-        let parameters = self.parameters();
+
+        let filter = self.term_after("WHERE")?;
+        let group_by = self.group_by()?;
+        let having = self.term_after("HAVING")?;
+        let order_by = self.order_by()?;
+
+        // `OFFSET` may stand before or after the limit.
+        let mut offset = self.offset()?;
+        let limit = self.limit()?;
+        if offset.is_none() {
+            offset = self.offset()?;
+        }
+
         Ok(ParsedSelect {
             map,
-            parameters,
+            parameters: self.parameters(),
             calls_predict: self.has_called("predict"),
             alias,
             is_distinct,
@@ -184,18 +200,19 @@ impl Clauses<'_> {
 
     /// The names of the placeholders `:name` that have been read so far.
     fn parameters(&self) -> BTreeSet<String> {
-        let name = |at| match &self.0.token_at(at).token {
-            Token::Placeholder(placeholder) => placeholder.strip_prefix(':').map(str::to_owned),
-            _ => None,
-        };
-        (0..self.0.index()).filter_map(name).collect()
+        (0..self.parser.index())
+            .filter_map(|index| match &self.parser.token_at(index).token {
+                Token::Placeholder(placeholder) => placeholder.strip_prefix(':').map(str::to_owned),
+                _ => None,
+            })
+            .collect()
     }
 
     /// Whether a call of this function has been read so far.
     fn has_called(&self, function: &str) -> bool {
         let mut follows_name = false;
-        for at in 0..self.0.index() {
-            match &self.0.token_at(at).token {
+        for index in 0..self.parser.index() {
+            match &self.parser.token_at(index).token {
                 Token::Whitespace(_) => {}
                 Token::LParen if follows_name => return true,
                 Token::Word(word) => follows_name = word.value.eq_ignore_ascii_case(function),
@@ -205,85 +222,130 @@ impl Clauses<'_> {
         false
     }
 
+    /// `*`, `qualifier.*` or `expression [[AS] name]`.
     fn item(&mut self) -> Result<Item> {
-        if let [Token::Word(qualifier), Token::Period, Token::Mul] = self.0.peek_tokens() {
-            (0..3).for_each(|_| self.0.advance_token());
+        if let [Token::Word(qualifier), Token::Period, Token::Mul] = self.parser.peek_tokens() {
+            for _ in 0..3 {
+                self.parser.advance_token();
+            }
             return Ok(Item::Wildcard(Some(qualifier.value)));
         }
-        if self.0.consume_token(&Token::Mul) {
+        if self.parser.consume_token(&Token::Mul) {
             return Ok(Item::Wildcard(None));
         }
+
         let term = self.term()?;
-        let name = match (self.alias("a name for the column")?, &*term.tree) {
-            (Some(alias), _) => alias,
-            (None, Expr::Identifier(name)) => name.value.clone(),
-            (None, Expr::CompoundIdentifier(names)) => match names.as_slice() {
-                [.., model, binding] if model.value == "__model" => format!("__model.{}", binding.value),
-                names => names.last().map(|name| name.value.clone()).unwrap_or_default(),
-            },
-            (None, _) => term.text.to_string(),
-        };
+        let name = self.alias("a name for the column")?.unwrap_or_else(|| default_name(&term));
         Ok(Item::Named(name, term))
     }
 
-    fn map(&mut self) -> Result<String> {
+    fn map_name(&mut self) -> Result<String> {
         let name = self.name("the name of a map")?;
-        match self.peek() {
-            Token::Minus => Err(self
+        // Without quotes, `my-map` is three tokens.
+        if *self.peek() == Token::Minus {
+            return Err(self
                 .expected("a clause")
-                .hint("put a name with a hyphen in double quotes: FROM \"my-map\"")),
-            _ => Ok(name),
+                .hint("put a name with a hyphen in double quotes: FROM \"my-map\""));
+        }
+        Ok(name)
+    }
+
+    /// `[[AS] name]`. `expected` describes the name, for the error if none follows `AS`.
+    fn alias(&mut self, expected: &str) -> Result<Option<String>> {
+        if self.accept("AS") || is_unreserved_word(self.peek()) {
+            Ok(Some(self.name(expected)?))
+        } else {
+            Ok(None)
         }
     }
 
-    /// `[AS] name`.
-    fn alias(&mut self, expected: &str) -> Result<Option<String>> {
-        let is_free = |token: &Token| {
-            matches!(token, Token::Word(_)) && !RESERVED.split(' ').any(|keyword| is_word(token, keyword))
-        };
-        (self.accept("AS") || is_free(self.peek())).then(|| self.name(expected)).transpose()
+    /// `[GROUP BY ALL | GROUP BY term, ..]`.
+    fn group_by(&mut self) -> Result<GroupBy> {
+        if !self.accept("GROUP") {
+            return Ok(GroupBy::Terms(Vec::new()));
+        }
+        self.expect("BY")?;
+
+        if self.accept("ALL") {
+            return Ok(GroupBy::All);
+        }
+        Ok(GroupBy::Terms(self.list(Self::term)?))
     }
 
+    /// `[ORDER BY ALL direction | ORDER BY term direction, ..]`.
+    fn order_by(&mut self) -> Result<OrderBy> {
+        if !self.accept("ORDER") {
+            return Ok(OrderBy::Terms(Vec::new()));
+        }
+        self.expect("BY")?;
+
+        if self.accept("ALL") {
+            return Ok(OrderBy::All(self.direction()?));
+        }
+        let terms = self.list(|clauses| Ok((clauses.term()?, clauses.direction()?)))?;
+        Ok(OrderBy::Terms(terms))
+    }
+
+    /// `[ASC | DESC] [NULLS FIRST | NULLS LAST]`.
     fn direction(&mut self) -> Result<Direction> {
         let is_descending = !self.accept("ASC") && self.accept("DESC");
-        let nulls_first = self.accept("NULLS") && !self.accept("LAST");
-        if nulls_first && !self.accept("FIRST") {
+        let nulls_first = if !self.accept("NULLS") || self.accept("LAST") {
+            false
+        } else if self.accept("FIRST") {
+            true
+        } else {
             return Err(self.expected("FIRST or LAST"));
-        }
+        };
         Ok(Direction { is_descending, nulls_first })
     }
 
-    /// `LIMIT n`, `LIMIT ALL` or `FETCH FIRST n ROWS ONLY`.
+    /// `[LIMIT n | LIMIT ALL | FETCH FIRST n ROWS ONLY]`.
     fn limit(&mut self) -> Result<Option<Term>> {
         if self.accept("FETCH") {
-            let _ = self.accept("FIRST") || self.accept("NEXT");
-            let is_one = self.accept("ROW") || self.accept("ROWS");
-            let one =
-                || Term { tree: Expr::value(Value::Number("1".into(), false)).into(), text: "1".into() };
-            let rows = if is_one { one() } else { self.rows()? };
-            return self.expect("ONLY").map(|()| Some(rows));
+            self.accept_any(&["FIRST", "NEXT"]);
+            // `FETCH FIRST ROW ONLY` has no number, and means one row.
+            let rows = if self.accept_any(&["ROW", "ROWS"]) {
+                Term { tree: Expr::value(Value::Number("1".into(), false)).into(), text: "1".into() }
+            } else {
+                self.rows()?
+            };
+            self.expect("ONLY")?;
+            return Ok(Some(rows));
         }
-        (self.accept("LIMIT") && !self.accept("ALL")).then(|| self.term()).transpose()
+
+        if self.accept("LIMIT") && !self.accept("ALL") { Ok(Some(self.term()?)) } else { Ok(None) }
     }
 
+    /// `[OFFSET n [ROW | ROWS]]`.
     fn offset(&mut self) -> Result<Option<Term>> {
-        self.accept("OFFSET").then(|| self.rows()).transpose()
+        if self.accept("OFFSET") { Ok(Some(self.rows()?)) } else { Ok(None) }
     }
 
     /// `n [ROW | ROWS]`.
     fn rows(&mut self) -> Result<Term> {
-        self.term().inspect(|_| _ = self.accept("ROWS") || self.accept("ROW"))
+        let count = self.term()?;
+        self.accept_any(&["ROWS", "ROW"]);
+        Ok(count)
     }
 
+    /// `[keyword expression]`.
+    fn term_after(&mut self, keyword: &str) -> Result<Option<Term>> {
+        if self.accept(keyword) { Ok(Some(self.term()?)) } else { Ok(None) }
+    }
+
+    /// An expression, with its text.
     fn term(&mut self) -> Result<Term> {
+        // In `SELECT a, FROM map`, sqlparser would take `FROM` for the name of a column.
         if is_word(self.peek(), "FROM") {
             return Err(self.expected("an expression"));
         }
-        let start = self.0.index();
-        let tree = Arc::new(self.0.parse_expr().map_err(syntax_error)?);
+        let start = self.parser.index();
+        let tree = Arc::new(self.parser.parse_expr().map_err(syntax_error)?);
+
+        // Put the text together from the tokens that the expression has consumed.
         let mut text = String::new();
-        for at in start..self.0.index() {
-            match &self.0.token_at(at).token {
+        for index in start..self.parser.index() {
+            match &self.parser.token_at(index).token {
                 Token::Whitespace(_) | Token::EOF if text.ends_with(' ') => {}
                 Token::Whitespace(_) | Token::EOF => text.push(' '),
                 token => text.push_str(&token.to_string()),
@@ -292,44 +354,49 @@ impl Clauses<'_> {
         Ok(Term { tree, text: text.trim().into() })
     }
 
+    /// Any word, with or without quotes. `expected` describes it, for the error if there is none.
     fn name(&mut self, expected: &str) -> Result<String> {
         let Token::Word(word) = self.peek() else { return Err(self.expected(expected)) };
         let name = word.value.clone();
-        self.0.advance_token();
+        self.parser.advance_token();
         Ok(name)
     }
 
+    /// One or more elements, separated by commas.
     fn list<T>(&mut self, element: fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut list = vec![element(self)?];
-        while self.0.consume_token(&Token::Comma) {
+        while self.parser.consume_token(&Token::Comma) {
             list.push(element(self)?);
         }
         Ok(list)
     }
 
-    /// Takes `clause BY`, if that is next.
-    fn accept_by(&mut self, clause: &str) -> Result<bool> {
-        if self.accept(clause) { self.expect("BY").map(|()| true) } else { Ok(false) }
-    }
-
     fn peek(&self) -> &Token {
-        &self.0.peek_token_ref().token
+        &self.parser.peek_token_ref().token
     }
 
+    /// Consumes the next token if it is this keyword, and returns whether it was.
     fn accept(&mut self, keyword: &str) -> bool {
         let is_next = is_word(self.peek(), keyword);
         if is_next {
-            self.0.advance_token();
+            self.parser.advance_token();
         }
         is_next
     }
 
+    /// Consumes the next token if it is one of these keywords, and returns whether it was.
+    fn accept_any(&mut self, keywords: &[&str]) -> bool {
+        keywords.iter().any(|keyword| self.accept(keyword))
+    }
+
+    /// Consumes a keyword, or fails if it is not next.
     fn expect(&mut self, keyword: &str) -> Result<()> {
         if self.accept(keyword) { Ok(()) } else { Err(self.expected(keyword)) }
     }
 
+    /// The syntax error for finding the next token in place of `what`.
     fn expected(&self, what: &str) -> Error {
-        let next = self.0.peek_token_ref();
+        let next = self.parser.peek_token_ref();
         let found = match &next.token {
             Token::EOF => "the end of the query".to_owned(),
             token => format!("`{}`{}", shown_name(&token.to_string()), position(next.span.start)),
@@ -337,31 +404,58 @@ impl Clauses<'_> {
         Error::invalid(format!("expected {what}, found {found}")).hint(GRAMMAR)
     }
 
-    /// The tokens of the statement, without spaces.
+    /// All tokens of the statement without the spaces, wherever the parser stands.
     fn tokens(&self) -> impl Iterator<Item = &TokenWithSpan> {
-        let tokens =
-            (0..).map(|at| self.0.token_at(at)).filter(|next| !matches!(next.token, Token::Whitespace(_)));
-        tokens.take_while(|next| !matches!(next.token, Token::EOF | Token::SemiColon))
+        (0..)
+            .map(|index| self.parser.token_at(index))
+            .filter(|next| !matches!(next.token, Token::Whitespace(_)))
+            .take_while(|next| !matches!(next.token, Token::EOF | Token::SemiColon))
     }
 
+    /// Refuses window functions, which are recognised by `) OVER`.
     fn refuse_windows(&self) -> Result<()> {
-        let mut pairs = self.tokens().zip(self.tokens().skip(1));
-        let over = pairs.find(|(first, next)| first.token == Token::RParen && is_word(&next.token, "OVER"));
-        over.map_or(Ok(()), |(_, over)| Err(unsupported("window functions", over)))
+        for (first, next) in self.tokens().zip(self.tokens().skip(1)) {
+            if first.token == Token::RParen && is_word(&next.token, "OVER") {
+                return Err(unsupported("window functions", next));
+            }
+        }
+        Ok(())
     }
 
-    /// The refusal of a join or a second `SELECT`, which says more than the syntax error that they cause.
-    fn second_source(&self) -> Option<Error> {
-        let all = |keyword| self.tokens().filter(move |next| is_word(&next.token, keyword));
-        let join = all("JOIN").next().map(|at| unsupported("joins", at));
-        join.or_else(|| all("SELECT").nth(1).map(|at| unsupported("subqueries and unions", at)))
+    /// The error for a statement that has a `JOIN` or a second `SELECT`; `None` if it has neither.
+    fn join_or_subquery_error(&self) -> Option<Error> {
+        if let Some(join) = self.tokens().find(|next| is_word(&next.token, "JOIN")) {
+            return Some(unsupported("joins", join));
+        }
+        let second_select = self.tokens().filter(|next| is_word(&next.token, "SELECT")).nth(1)?;
+        Some(unsupported("subqueries and unions", second_select))
     }
 }
 
+/// The name of a result column that has no alias: that of the column which it reads, or else the text of its
+/// expression.
+fn default_name(term: &Term) -> String {
+    match &*term.tree {
+        Expr::Identifier(name) => name.value.clone(),
+        Expr::CompoundIdentifier(names) => match names.as_slice() {
+            [.., model, binding] if model.value == "__model" => format!("__model.{}", binding.value),
+            names => names.last().map(|name| name.value.clone()).unwrap_or_default(),
+        },
+        _ => term.text.to_string(),
+    }
+}
+
+/// Whether a token is this keyword, in any case. A word in quotes is always a name.
 fn is_word(token: &Token, keyword: &str) -> bool {
-    matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(keyword))
+    let Token::Word(word) = token else { return false };
+    word.quote_style.is_none() && word.value.eq_ignore_ascii_case(keyword)
 }
 
-fn unsupported(what: &str, at: &TokenWithSpan) -> Error {
-    Error::invalid(format!("{what} are not supported{}", position(at.span.start))).hint(ONE_MAP)
+/// Whether a token can be an alias without `AS`.
+fn is_unreserved_word(token: &Token) -> bool {
+    matches!(token, Token::Word(_)) && !RESERVED.split(' ').any(|keyword| is_word(token, keyword))
+}
+
+fn unsupported(what: &str, token: &TokenWithSpan) -> Error {
+    Error::invalid(format!("{what} are not supported{}", position(token.span.start))).hint(ONE_MAP)
 }

@@ -1,15 +1,19 @@
-//! Step budgets bound the work of expressions. Steps are counted, not timed: the same row costs the same on
-//! every machine.
+//! Step budgets, which bound the work of expressions.
+//!
+//! Expressions come from users and run on threads that also serve other requests. So every operation spends
+//! *steps* from a budget, roughly one for each nanosecond that it takes, and fails once the budget is
+//! exhausted. Steps are counted, not timed, so the same row costs the same on every machine.
 
 use std::cell::Cell;
 
 /// The most steps that the expressions on one row may take. It is enough to search a row of the greatest size
 /// several times.
 pub const MAX_ROW_STEPS: u64 = 4_000_000;
-/// The steps that a thread works off before it lets others have their turn: about a millisecond.
+/// The length of a time slice: the steps that a thread spends before it lets other work run. They take about
+/// a millisecond.
 pub const TURN_STEPS: u64 = 1_000_000;
 
-/// Work that may still be done, in steps of about a nanosecond.
+/// The work that may still be done, in steps of about a nanosecond.
 #[derive(Debug)]
 pub struct StepBudget {
     total: u64,
@@ -17,7 +21,7 @@ pub struct StepBudget {
 }
 
 impl StepBudget {
-    /// A budget of so many steps.
+    /// A budget of this many steps.
     pub const fn new(steps: u64) -> Self {
         StepBudget { total: steps, left: Cell::new(steps) }
     }
@@ -28,7 +32,7 @@ impl StepBudget {
         StepBudget::new(MAX_ROW_STEPS)
     }
 
-    /// Takes steps; false if fewer are left, which are then gone too.
+    /// Spends steps. If fewer are left, it returns false and empties the budget.
     #[inline]
     pub fn spend(&self, steps: u64) -> bool {
         let left = self.left.get().checked_sub(steps);
@@ -36,12 +40,12 @@ impl StepBudget {
         left.is_some()
     }
 
-    /// The steps taken so far.
+    /// The steps spent so far.
     pub fn spent(&self) -> u64 {
         self.total - self.left.get()
     }
 
-    /// Whether none is left.
+    /// Whether no steps are left.
     pub fn is_exhausted(&self) -> bool {
         self.left.get() == 0
     }

@@ -1,4 +1,7 @@
-//! `STRFTIME`: DuckDB's formats, translated to those of jiff.
+//! `STRFTIME`: prints a time by a format such as `%Y-%m`.
+//!
+//! Users write the format codes of DuckDB, and jiff does the printing. The format is a constant, so it is
+//! checked and translated to jiff's codes once, when the expression is compiled.
 
 use embergrid_types::{Timestamp, check_expression_length};
 use jiff::fmt::strtime;
@@ -7,24 +10,28 @@ use super::{calendar, eval::Fault, scope::Source};
 
 const UNPRINTABLE: Fault =
     Fault::Argument(&("a time has no text of this format", "write its year with `%Y`"));
-/// The steps for each byte of a format.
+/// The cost of each byte of a format, in steps of the budget that bounds the work for a row.
 const BYTE_STEPS: usize = 20;
 
-/// A checked format.
+/// A format that has been checked and translated.
 #[derive(Debug, PartialEq)]
 pub(super) struct TimePrinter {
+    /// The format for jiff.
     format: String,
-    /// Without a year, its texts repeat with the calendar.
+    /// Whether the format prints the year. Otherwise its texts repeat with the calendar, which drift
+    /// detection needs to know.
     pub(super) has_year: bool,
 }
 
 impl TimePrinter {
+    /// The hint for a format that is refused.
     pub(super) const CODES: &'static str = "the usual codes are %Y (year), %m, %b or %B (month), %d (day), \
         %a (weekday), %H or %I with %p (hour), %M (minute), %S (second) and %g (millisecond)";
 
     /// Translates a format, or says why it cannot.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         check_expression_length(text).map_err(|_| "it is longer than an expression may be")?;
+
         let mut chars = text.chars().peekable();
         let mut format = String::new();
         let mut has_year = false;
@@ -33,6 +40,8 @@ impl TimePrinter {
                 format.push(char);
                 continue;
             }
+
+            // `%-d` is `%d` without a leading zero.
             let is_padded = chars.next_if_eq(&'-').is_none();
             let specifier = chars.next().ok_or("it ends with `%`")?;
             has_year |= "YyGcx".contains(specifier);
@@ -42,17 +51,20 @@ impl TimePrinter {
     }
 
     /// The text of a time in UTC.
-    pub(super) fn print(&self, at: Timestamp, source: &Source<'_>) -> Result<String, Fault> {
+    pub(super) fn print(&self, time: Timestamp, source: &Source<'_>) -> Result<String, Fault> {
         source.spend(BYTE_STEPS * self.format.len())?;
-        strtime::format(&self.format, calendar::civil(at)?).map_err(|_| UNPRINTABLE)
+        strtime::format(&self.format, calendar::civil(time)?).map_err(|_| UNPRINTABLE)
     }
 }
 
+/// Appends jiff's form of the code `%specifier` to `out`, or of `%-specifier` unless it `is_padded`.
 fn translate(specifier: char, is_padded: bool, out: &mut String) -> Result<(), String> {
     match (specifier, is_padded) {
         ('d' | 'H' | 'I' | 'j' | 'm' | 'M' | 'S' | 'y', false) => out.extend(['%', '-', specifier]),
         (_, false) => return Err(format!("`%-{specifier}` is not supported")),
+        // These codes mean the same in both.
         _ if "aAbBdGHIjmMpSTuUVwWyY%".contains(specifier) => out.extend(['%', specifier]),
+        // Milliseconds, microseconds and nanoseconds.
         ('g', _) => out.push_str("%3f"),
         ('f', _) => out.push_str("%6f"),
         ('n', _) => out.push_str("%9f"),

@@ -7,22 +7,23 @@ use jiff::{
 };
 
 use super::{
-    calendar::{CYCLE_MS, DAY_MS, at_time_zone, civil, in_range},
+    calendar::{CYCLE_MS, DAY_MS, civil, in_range, to_instant, to_reading},
     eval::Fault,
 };
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
-    /// A divisor of a day.
+    /// A unit of this many milliseconds, which divide a day: a second, a minute, an hour or a day.
     Millis(i32),
-    /// It begins on Monday.
+    /// A week, which begins on Monday.
     Week,
-    /// A divisor of a year.
+    /// A unit of this many months, which divide a year: a month, a quarter or a year.
     Months(i8),
 }
 
 impl Unit {
+    /// The unit with this name, in the singular or the plural.
     pub(super) fn named(name: &str) -> Option<Unit> {
         let name = name.to_ascii_lowercase();
         Some(match name.strip_suffix('s').unwrap_or(&name) {
@@ -38,45 +39,58 @@ impl Unit {
         })
     }
 
-    /// The start of the unit that contains `at`, in UTC; `None` on overflow.
-    pub(super) fn truncate(self, at: Timestamp) -> Option<Timestamp> {
-        let elapsed = match self {
-            Unit::Millis(length) => at.0.rem_euclid(length.into()),
-            // 1970 began on a Thursday.
-            Unit::Week => at.0.checked_add(3 * DAY_MS)?.rem_euclid(7 * DAY_MS),
+    /// The start of the unit that contains `time`, in UTC; `None` on overflow.
+    pub(super) fn truncate(self, time: Timestamp) -> Option<Timestamp> {
+        let since_start = match self {
+            Unit::Millis(length) => time.0.rem_euclid(length.into()),
+            // 1970 began on a Thursday, three days after a Monday.
+            Unit::Week => time.0.checked_add(3 * DAY_MS)?.rem_euclid(7 * DAY_MS),
             Unit::Months(months) => {
-                let instant = jiff::Timestamp::from_millisecond(at.0.rem_euclid(CYCLE_MS)).ok()?;
+                // The calendar repeats after a cycle of 400 years. So any time can be moved into the cycle
+                // that begins in 1970, which is within the range of jiff.
+                let instant = jiff::Timestamp::from_millisecond(time.0.rem_euclid(CYCLE_MS)).ok()?;
                 let date = Offset::UTC.to_datetime(instant).date();
-                let first = Date::new(date.year(), date.month() - (date.month() - 1) % months, 1).ok()?;
-                i64::from(date.day_of_year() - first.day_of_year()) * DAY_MS + at.0.rem_euclid(DAY_MS)
+                let first_month = date.month() - (date.month() - 1) % months;
+                let first_day = Date::new(date.year(), first_month, 1).ok()?;
+                i64::from(date.day_of_year() - first_day.day_of_year()) * DAY_MS + time.0.rem_euclid(DAY_MS)
             }
         };
-        at.0.checked_sub(elapsed).map(Timestamp)
+        time.0.checked_sub(since_start).map(Timestamp)
     }
 
-    /// The instant at which the unit that contains `at` began in a zone. A unit below a day keeps the offset
-    /// of `at`, so that an hour that clocks repeat stays two hours.
-    pub(super) fn truncate_in(self, zone: &TimeZone, at: Timestamp) -> Result<Timestamp, Fault> {
-        let reading = at_time_zone(at, zone, false)?;
+    /// The instant at which the unit that contains `instant` began, by the clocks of a zone.
+    pub(super) fn truncate_in(self, zone: &TimeZone, instant: Timestamp) -> Result<Timestamp, Fault> {
+        let reading = to_reading(instant, zone)?;
         let start = self.truncate(reading).ok_or(Fault::Overflow)?;
+
         match self {
+            // A unit below a day keeps the offset of `instant`. When clocks go back and show 02:00 twice, the
+            // two hours thus stay apart.
             Unit::Millis(length) if i64::from(length) < DAY_MS => {
-                in_range(Timestamp(at.0 - (reading.0 - start.0)))
+                let since_start = reading.0 - start.0;
+                in_range(Timestamp(instant.0 - since_start))
             }
-            _ => at_time_zone(start, zone, true),
+            _ => to_instant(start, zone),
         }
     }
 
-    /// The number of units that begin after `start` and up to `end`. As in DuckDB, weeks are counted as seven
-    /// days.
+    /// The number of units that begin after `start` and up to `end`: from 23:59 to 00:01 it is one day. Weeks
+    /// are the exception. As in DuckDB, they are counted as seven such days.
     pub(super) fn difference(self, start: Timestamp, end: Timestamp) -> Result<i64, Fault> {
-        let number = |at: Timestamp| match self {
-            Unit::Millis(length) => Ok(at.0.div_euclid(length.into())),
-            Unit::Week => Ok(at.0.div_euclid(DAY_MS)),
-            Unit::Months(months) => civil(at)
-                .map(|at| (12 * i64::from(at.year()) + i64::from(at.month()) - 1) / i64::from(months)),
-        };
-        Ok((number(end)? - number(start)?) / if self == Unit::Week { 7 } else { 1 })
+        let difference = self.ordinal(end)? - self.ordinal(start)?;
+        Ok(if self == Unit::Week { difference / 7 } else { difference })
+    }
+
+    /// The running number of the unit that contains `time`. For a week it is that of the day.
+    fn ordinal(self, time: Timestamp) -> Result<i64, Fault> {
+        Ok(match self {
+            Unit::Millis(length) => time.0.div_euclid(length.into()),
+            Unit::Week => time.0.div_euclid(DAY_MS),
+            Unit::Months(months) => {
+                let date = civil(time)?;
+                (12 * i64::from(date.year()) + i64::from(date.month()) - 1) / i64::from(months)
+            }
+        })
     }
 }
 

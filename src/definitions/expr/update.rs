@@ -1,6 +1,10 @@
-//! `SET a = a + 1, b = .. [WHERE ..]`: an update run on one row.
+//! Updates of one row, written as `SET a = a + 1, b = .. [WHERE ..]`.
+//!
+//! [`Update::parse`] checks an update once against the schema of a map, and refuses assignments that could
+//! never succeed. [`Update::apply`] then builds the new row from the old one. The write path calls it under
+//! the lock of the key, both for a client's update and for each row of an update job.
 
-use std::{mem, sync::Arc};
+use std::sync::Arc;
 
 use embergrid_base::row::{Builder, Column, Kind, RowRef, check_rounding, keep_missing};
 use embergrid_types::{Error, KeyRef, Result, SchemaId};
@@ -16,14 +20,14 @@ use super::{
     value::{Type, Value},
 };
 
-/// Assignments to columns of a feature map. All right sides see the row as it was.
+/// Assignments to columns of a feature map. All right-hand sides see the row as it was before the update.
 #[derive(Clone, Debug)]
 pub struct Update {
     text: Arc<str>,
     schema: SchemaId,
     assignments: Vec<Assignment>,
     condition: Option<Predicate>,
-    /// By column: whether it is assigned.
+    /// For each column of the schema, whether it is assigned.
     assigned: Box<[bool]>,
 }
 
@@ -38,36 +42,50 @@ impl Update {
     /// Parses and type-checks `SET column = expression, .. [WHERE condition]`.
     pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Update> {
         let schema = scope.schema.ok_or_else(|| Error::invalid("a plain map has no columns to update"))?;
-        let whole: Arc<str> = text.into();
         let trees = parse::update(text)?;
-        let predicate =
-            |tree| Predicate::new(Expr::new(whole.clone(), compile(tree, scope)?, Some(schema.id())));
-        let condition = trees.condition.as_ref().map(predicate).transpose()?;
-        let mut regex_bytes = condition.as_ref().map_or(0, |condition| regex::bytes_in(condition.0.node()));
+        // Every expression keeps the text of the whole update, for its errors. They share one copy.
+        let whole: Arc<str> = text.into();
+
+        let mut condition = None;
+        let mut regex_bytes = 0;
+        if let Some(tree) = &trees.condition {
+            let expr = Expr::new(whole.clone(), compile(tree, scope)?, Some(schema.id()));
+            regex_bytes += regex::bytes_in(expr.node());
+            condition = Some(Predicate::new(expr)?);
+        }
+
         let mut assignments = Vec::new();
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
         for (name, tree) in trees.assignments {
+            // The end of each error message, such as " at column 5".
             let at = position(name.span.start);
-            let column = schema
+            let index = schema
                 .require(&name.value)
                 .map_err(|error| Error { message: format!("{}{at}", error.message).into(), ..error })?;
-            let typed = match compile(&tree, scope)? {
-                (text, Type::Str) if schema.columns()[column].kind == Kind::Timestamp => {
+            let column = &schema.columns()[index];
+
+            // A text is cast for a timestamp column, as in `SET paid = '2024-01-31'`.
+            let (node, value_type) = match compile(&tree, scope)? {
+                (text, Type::Str) if column.kind == Kind::Timestamp => {
                     (converted(text, Type::Str, Target::Time(Type::Timestamp)), Type::Timestamp)
                 }
                 typed => typed,
             };
-            assignable(&schema.columns()[column], typed.1, &at)?;
-            check_literal(&schema.columns()[column], &tree)?;
-            let value = Expr::new(whole.clone(), typed, Some(schema.id()));
+            check_assignable(column, value_type, &at)?;
+            check_literal(column, &tree)?;
+            let value = Expr::new(whole.clone(), (node, value_type), Some(schema.id()));
+
+            // The limit on regular expressions is for the whole update.
             regex_bytes += regex::bytes_in(value.node());
             if regex_bytes > regex::MAX_BYTES {
                 return Err(Error::invalid(format!("the update is too large{at}: {}", regex::TOO_LARGE)));
             }
-            if mem::replace(&mut assigned[column], true) {
+
+            if assigned[index] {
                 return Err(Error::invalid(format!("the column `{}` is set twice{at}", name.value)));
             }
-            assignments.push(Assignment { column, name: name.value.into(), value });
+            assigned[index] = true;
+            assignments.push(Assignment { column: index, name: name.value.into(), value });
         }
         Ok(Update { text: whole, schema: schema.id(), assignments, condition, assigned })
     }
@@ -87,13 +105,13 @@ impl Update {
         self.assigned.get(column) == Some(&true)
     }
 
-    /// The schema it was checked against: it runs on rows read through that one.
+    /// The schema that it was checked against. It applies only to rows that are read with that schema.
     pub fn schema(&self) -> SchemaId {
         self.schema
     }
 
-    /// The row as it is after the update, under the schema that reads `row`. Its scores are null: they
-    /// belonged to the row as it was.
+    /// Returns the packed row as it is after the update, under the schema that reads `row`. Its scores are
+    /// null, because they belonged to the old values.
     ///
     /// # Errors
     /// `conflict` if the condition is false or null; `invalid` if an expression fails, or a value does not
@@ -106,6 +124,7 @@ impl Update {
                 self.text
             )));
         }
+
         let steps = StepBudget::for_row();
         let source = Source::row(row, key, &steps);
         if let Some(condition) = &self.condition
@@ -114,10 +133,12 @@ impl Update {
             return Err(Error::conflict("the row does not satisfy the condition of the update")
                 .hint("nothing was changed"));
         }
+
+        // Copy the columns that are not assigned, and then compute the others.
         let mut builder = Builder::new(schema);
-        for (i, value) in row.values().enumerate().take(schema.data_columns()) {
-            if !value.is_null() && !self.assigned[i] {
-                builder.set(i, value)?;
+        for (column, value) in row.values().enumerate().take(schema.data_columns()) {
+            if !value.is_null() && !self.assigned[column] {
+                builder.set(column, value)?;
             }
         }
         for assignment in &self.assignments {
@@ -126,28 +147,37 @@ impl Update {
                 .set(assignment.column, value.scalar())
                 .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
         }
-        keep_missing(row, builder.finish()?, |at| {
-            match self.assignments.iter().find(|assignment| assignment.column == at) {
-                Some(assignment) => assignment.value.columns().any(|read| row.lacks(read)),
-                None => row.lacks(at),
-            }
-        })
+
+        // A missing value, one that should be there but could not be had, reads as null. It must not become
+        // an ordinary null by being copied or computed with, because rules tell the two apart.
+        keep_missing(row, builder.finish()?, |column| self.comes_from_missing(row, column))
+    }
+
+    /// Whether the new value of a column comes from a value that is missing in the old `row`.
+    fn comes_from_missing(&self, row: RowRef<'_>, column: usize) -> bool {
+        match self.assignments.iter().find(|assignment| assignment.column == column) {
+            Some(assignment) => assignment.value.columns().any(|input| row.lacks(input)),
+            None => row.lacks(column),
+        }
     }
 }
 
-/// Refuses an integer literal that the column would round. One beyond `i64` is a float once it is compiled.
+/// Refuses an integer literal that the column would round. This needs the digits in the syntax tree, because
+/// an integer beyond `i64` is already a float once it is compiled.
 fn check_literal(column: &Column, tree: &ast::Expr) -> Result<()> {
     match tree {
         ast::Expr::Nested(inner) | ast::Expr::UnaryOp { expr: inner, .. } => check_literal(column, inner),
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => digits
-            .parse()
-            .map_or(Ok(()), |nearest| check_rounding(&column.name, column.kind, digits, nearest)),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+            let Ok(nearest) = digits.parse::<f64>() else { return Ok(()) };
+            check_rounding(&column.name, column.kind, digits, nearest)
+        }
         _ => Ok(()),
     }
 }
 
-/// Refuses an assignment that can never fit the column. Values that may fit are checked row by row.
-fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
+/// Refuses an assignment to a column that clients cannot write, or of a type that can never fit the column.
+/// Values that may fit are checked row by row. `at` is the position for the error message.
+fn check_assignable(column: &Column, value_type: Type, at: &str) -> Result<()> {
     if column.is_score {
         return Err(Error::invalid(format!(
             "the column `{}` is a score, which clients cannot write{at}",
@@ -167,18 +197,25 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
         ))
         .hint("remove the row, and write another one"));
     }
-    let fits = match (column.kind, value) {
+
+    let fits = match (column.kind, value_type) {
         (_, Type::Null) => column.nullable,
+        // An integer is taken as milliseconds since 1970.
         (Kind::Timestamp, Type::Int | Type::Whole) => true,
-        (kind, value) => {
-            let column = Type::of_column(kind);
-            column == value.base() || column.is_numeric() && value.is_numeric()
+        (kind, _) => {
+            let column_type = Type::of_column(kind);
+            column_type == value_type.base() || (column_type.is_numeric() && value_type.is_numeric())
         }
     };
     if fits {
         return Ok(());
     }
-    let value = if let Type::Vector(len) = value { Kind::Vector(len).to_string() } else { value.to_string() };
+
+    // Only the text of a `Kind` shows the length of a vector, which may be all that differs.
+    let value = match value_type {
+        Type::Vector(len) => Kind::Vector(len).to_string(),
+        other => other.to_string(),
+    };
     Err(Error::invalid(format!("the column `{}` is {}, not {value}{at}", column.name, column.kind)))
 }
 

@@ -1,4 +1,8 @@
-//! The values and types of expressions.
+//! The values of expressions, and their static types.
+//!
+//! There are far more [`Type`]s than kinds of [`Value`]. An interval, a count and a number of days are all a
+//! `Value::Int` at run time, for example, but they allow different operations. The compiler keeps track of
+//! these distinctions, so that evaluation does not have to.
 
 use std::{borrow::Cow, fmt};
 
@@ -37,7 +41,7 @@ impl<'a> Value<'a> {
             Value::Float(value) => Scalar::F64(*value),
             Value::Str(text) => Scalar::Str(text),
             Value::Bytes(bytes) => Scalar::Bytes(bytes),
-            Value::Timestamp(at) => Scalar::Timestamp(*at),
+            Value::Timestamp(time) => Scalar::Timestamp(*time),
             Value::Vector(vector) => Scalar::Vector(VectorRef::from_le_bytes(vector)),
         }
     }
@@ -52,7 +56,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The bytes of text or bytes.
+    /// The bytes of a `Str` or of `Bytes`; `None` for anything else.
     pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Value::Str(text) => Some(text.as_bytes()),
@@ -61,12 +65,18 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The length of a text, of bytes or of a vector, in bytes.
+    /// The length of a text, of bytes or of a vector, in bytes. It is 0 for all other values.
     pub(super) fn heap_bytes(&self) -> usize {
-        if let Value::Vector(bytes) = self { bytes.len() } else { self.as_bytes().map_or(0, <[u8]>::len) }
+        match self {
+            Value::Str(text) => text.len(),
+            Value::Bytes(bytes) | Value::Vector(bytes) => bytes.len(),
+            _ => 0,
+        }
     }
 
-    /// The key as a value; text where its kind is not declared.
+    /// The value of `__key`. If the map has not `declared` the type of its keys, rows may have keys of
+    /// different types. An expression needs a single type, so they all read as text, with bytes in
+    /// hexadecimal.
     pub(super) fn key(key: KeyRef<'a>, declared: bool) -> Self {
         match key {
             KeyRef::I64(number) if declared => Value::Int(number),
@@ -77,7 +87,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The same without what it borrows.
+    /// Copies any borrowed data, so that the value can outlive its row.
     pub fn into_owned(self) -> Value<'static> {
         match self {
             Value::Null => Value::Null,
@@ -86,12 +96,12 @@ impl<'a> Value<'a> {
             Value::Float(value) => Value::Float(value),
             Value::Str(text) => Value::Str(text.into_owned().into()),
             Value::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
-            Value::Timestamp(at) => Value::Timestamp(at),
+            Value::Timestamp(time) => Value::Timestamp(time),
             Value::Vector(vector) => Value::Vector(vector.into_owned().into()),
         }
     }
 
-    /// The same, borrowed.
+    /// A copy that borrows the data of this value, and so allocates nothing.
     pub(super) fn borrowed(&self) -> Value<'_> {
         match self {
             Value::Str(text) => Value::Str(Cow::Borrowed(text)),
@@ -100,7 +110,7 @@ impl<'a> Value<'a> {
             Value::Bool(value) => Value::Bool(*value),
             Value::Int(value) => Value::Int(*value),
             Value::Float(value) => Value::Float(*value),
-            Value::Timestamp(at) => Value::Timestamp(*at),
+            Value::Timestamp(time) => Value::Timestamp(*time),
             Value::Vector(vector) => Value::Vector(Cow::Borrowed(vector)),
         }
     }
@@ -117,7 +127,7 @@ impl<'a> From<Scalar<'a>> for Value<'a> {
             Scalar::F64(value) => Value::Float(value),
             Scalar::Str(text) => Value::Str(text.into()),
             Scalar::Bytes(bytes) => Value::Bytes(bytes.into()),
-            Scalar::Timestamp(at) => Value::Timestamp(at),
+            Scalar::Timestamp(time) => Value::Timestamp(time),
             Scalar::Vector(vector) => Value::Vector(vector.as_le_bytes().into()),
         }
     }
@@ -126,36 +136,40 @@ impl<'a> From<Scalar<'a>> for Value<'a> {
 /// The static type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
-    /// Always null.
+    /// The type of `NULL`, which has no other value.
     Null,
     Bool,
+    /// An integer of 64 bits, whose division truncates: `7 / 2` is 3.
     Int,
-    /// An integer whose quotients have a fraction, such as a sum: PostgreSQL types it as `numeric`.
+    /// An integer whose division keeps the fraction, such as a sum. PostgreSQL types it as `numeric`.
     Whole,
-    /// An integer of milliseconds.
+    /// An interval, as an integer of milliseconds.
     Interval,
-    /// A float of milliseconds, such as an interval times 1.5.
+    /// An interval as a float of milliseconds, such as an interval times 1.5.
     FloatInterval,
     /// The difference of two dates: an integer that must not be taken for milliseconds.
     Days,
-    /// A [decimal](super::decimal) of this scale.
+    /// A [decimal](super::decimal) with this scale, the number of digits after the point. It is held as a
+    /// float.
     Decimal(u8),
     /// A float of 32 bits.
     Single,
+    /// A float of 64 bits.
     Float,
     Str,
     Bytes,
-    /// An instant: SQL's `TIMESTAMPTZ`, and the type of columns.
+    /// An instant: SQL's `TIMESTAMPTZ`, and the type of timestamp columns.
     Timestamp,
-    /// The reading of a clock: SQL's `TIMESTAMP`. Among instants it is taken as UTC.
+    /// The reading of a local clock: SQL's `TIMESTAMP`. Where it meets an instant, it is taken as UTC.
     Local,
-    /// The midnight of a day.
+    /// A date, held as its midnight in UTC.
     Date,
+    /// A vector of this many `f32` elements.
     Vector(u32),
-    /// A field of a [record](super::record), before its context demands a type.
+    /// A field of a connector's [record](super::record), before its context demands a type.
     Unknown,
-    /// A number of a record: an exact integer if it is whole, and else a float. Its quotients have a
-    /// fraction.
+    /// A number from such a field: an exact integer if it is whole, and otherwise a float. Its division keeps
+    /// the fraction.
     Number,
 }
 
@@ -173,16 +187,16 @@ impl Type {
         }
     }
 
-    /// The type of a number's literal that is no integer of 64 bits: a decimal, unless it has an exponent.
+    /// The type of a numeric literal that is not an integer of 64 bits: a decimal, unless it has an exponent.
     pub(super) fn of_literal(digits: &str) -> Type {
-        let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         if digits.contains(['e', 'E']) {
-            Type::Float
-        } else {
-            scale.try_into().map_or(Type::Float, Type::Decimal)
+            return Type::Float;
         }
+        let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        u8::try_from(scale).map_or(Type::Float, Type::Decimal)
     }
 
+    /// The type of `__key`, which is text if the map declares none.
     pub(super) fn of_key(kind: Option<KeyKind>) -> Type {
         match kind {
             Some(KeyKind::I64) => Type::Int,
@@ -205,7 +219,7 @@ impl Type {
         })
     }
 
-    /// The type of a column that holds its values.
+    /// The type of a column that holds its values. This drops the distinctions that only the compiler makes.
     pub(super) fn base(self) -> Type {
         match self {
             Type::Whole | Type::Interval | Type::Days => Type::Int,
@@ -232,15 +246,18 @@ impl Type {
         self.base() == Type::Timestamp
     }
 
-    /// The type of a time after it is shifted or truncated.
+    /// The type of a time after it is shifted or truncated. A date becomes a local time.
     pub(super) fn with_time_of_day(self) -> Type {
         if matches!(self, Type::Date | Type::Local) { Type::Local } else { Type::Timestamp }
     }
 
-    /// The common type of both, by PostgreSQL's order of implicit casts. Null joins anything, and an interval
-    /// keeps its unit.
+    /// The common type of two values, such as the branches of a `CASE`; `None` if there is none. It follows
+    /// PostgreSQL's order of implicit casts. Null joins any type, and an interval stays an interval.
     pub(super) fn join(self, other: Type) -> Option<Type> {
-        let first_of = |types: &[Type]| types.iter().copied().find(|one| *one == self || *one == other);
+        // Picks whichever of the two types comes first in a list.
+        let first_of =
+            |types: &[Type]| types.iter().copied().find(|listed| *listed == self || *listed == other);
+
         match (self, other) {
             (a, b) if a == b => Some(a),
             (Type::Null, other) | (other, Type::Null) => Some(other),

@@ -1,7 +1,8 @@
-//! Functions of vectors.
+//! SQL's functions of vectors: `[x, ..]`, `v[i]`, and the distances between two vectors.
 //!
-//! Sums are accumulated in `f32`, with the widest SIMD instructions of the processor. Their last bits depend
-//! on that width.
+//! A vector is the little-endian bytes of its `f32` elements, which are read in place from the row. The sums
+//! of a distance are accumulated in `f32`, with the widest SIMD instructions of the processor, so their last
+//! bits depend on that width. If a sum overflows or may have underflowed, it is computed again in `f64`.
 
 use pulp::{Arch, Simd, WithSimd, bytemuck::pod_read_unaligned};
 
@@ -30,7 +31,7 @@ pub(super) enum VectorFunction {
     Build,
 }
 
-/// A measure of two vectors of one length.
+/// A measure of two vectors of the same length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Distance {
     Dot,
@@ -45,6 +46,7 @@ pub(super) fn constant(bytes: Vec<u8>) -> (Value<'static>, Type) {
 }
 
 impl VectorFunction {
+    /// Computes the function, which is null if an argument is.
     pub(super) fn call(self, arguments: &[Value<'_>], source: &Source<'_>) -> Result<Value<'static>, Fault> {
         Ok(match (self, arguments) {
             (VectorFunction::Distance(distance), [Value::Vector(a), Value::Vector(b)]) => {
@@ -52,8 +54,10 @@ impl VectorFunction {
                 distance.between(a.as_chunks().0, b.as_chunks().0).map_or(Value::Null, Value::Float)
             }
             (VectorFunction::Element, [Value::Vector(vector), Value::Int(index)]) => {
-                let at = usize::try_from(*index).map_err(|_| NEGATIVE_INDEX)?.checked_sub(1);
-                let element = at.and_then(|at| vector.as_chunks().0.get(at));
+                // Elements are counted from 1. The index 0, and one beyond the end, give null.
+                let index = usize::try_from(*index).map_err(|_| NEGATIVE_INDEX)?;
+                let elements: &Elements = vector.as_chunks().0;
+                let element = index.checked_sub(1).and_then(|offset| elements.get(offset));
                 element.map_or(Value::Null, |bytes| Value::Float(f32::from_le_bytes(*bytes).into()))
             }
             (VectorFunction::Build, numbers) => {
@@ -69,37 +73,49 @@ impl VectorFunction {
     }
 }
 
+/// The elements of a vector, each as its little-endian bytes. Within a row they need not be aligned.
 type Elements = [[u8; 4]];
 
 impl Distance {
-    /// None for the cosine of a vector of zeros.
+    /// The distance between two vectors; `None` for the cosine distance from a vector of zeros.
     fn between(self, a: &Elements, b: &Elements) -> Option<f64> {
         let mut sums = Arch::new().dispatch(Sums { distance: self, a, b });
-        let is_reliable = |sum: &f64| sum.is_finite() && sum.abs() >= TINY;
+
+        // Squares leave the range of `f32` for elements such as 1e30 or 1e-30. For the cosine it suffices to
+        // check the norms, which bound the dot product.
         let checked = if self == Distance::Cosine { &sums[1..] } else { &sums[..1] };
-        if !checked.iter().all(is_reliable) {
+        let is_reliable = checked.iter().all(|sum| sum.is_finite() && sum.abs() >= TINY);
+        if !is_reliable {
             sums = self.add_wide([0.0; 3], a, b);
         }
+
         match (self, sums) {
             (Distance::Dot, [dot, ..]) => Some(dot),
             (Distance::L2, [squares, ..]) => Some(squares.sqrt()),
             (Distance::Cosine, [_, 0.0, _] | [_, _, 0.0]) => None,
-            (Distance::Cosine, [dot, of_a, of_b]) => {
-                Some(1.0 - (dot / (of_a * of_b).sqrt()).clamp(-1.0, 1.0))
+            (Distance::Cosine, [dot, a_squares, b_squares]) => {
+                let cosine = dot / (a_squares * b_squares).sqrt();
+                Some(1.0 - cosine.clamp(-1.0, 1.0))
             }
         }
     }
 
-    /// Adds to the [`Sums`] in `f64`, one element at a time.
+    /// Adds the terms for the elements of `a` and `b` to the three [`Sums`], in `f64` and without SIMD.
     fn add_wide(self, sums: [f64; 3], a: &Elements, b: &Elements) -> [f64; 3] {
-        let read = |element: &[u8; 4]| f64::from(f32::from_le_bytes(*element));
-        a.iter().map(read).zip(b.iter().map(read)).fold(sums, |[sum, of_a, of_b], (x, y)| {
-            [sum + if self == Distance::L2 { (x - y) * (x - y) } else { x * y }, of_a + x * x, of_b + y * y]
-        })
+        let [mut sum, mut a_squares, mut b_squares] = sums;
+        for (x, y) in a.iter().zip(b) {
+            let x = f64::from(f32::from_le_bytes(*x));
+            let y = f64::from(f32::from_le_bytes(*y));
+            sum += if self == Distance::L2 { (x - y) * (x - y) } else { x * y };
+            a_squares += x * x;
+            b_squares += y * y;
+        }
+        [sum, a_squares, b_squares]
     }
 }
 
-/// Computes the sum that a distance needs; for the cosine, followed by the squared norms.
+/// The SIMD kernel of a distance. It computes three sums: the dot product, or the squared differences for L2;
+/// then the squared norms of `a` and of `b`, which are valid only for the cosine.
 struct Sums<'a> {
     distance: Distance,
     a: &'a Elements,
@@ -112,11 +128,13 @@ impl WithSimd for Sums<'_> {
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) -> [f64; 3] {
         let lanes = size_of::<S::f32s>() / size_of::<f32>();
-        let a = self.a.chunks_exact(lanes);
-        let b = self.b.chunks_exact(lanes);
-        let rest = (a.remainder(), b.remainder());
-        let [mut sum, mut of_a, mut of_b] = [simd.splat_f32s(0.0); 3];
-        for (a, b) in a.zip(b) {
+        let a_chunks = self.a.chunks_exact(lanes);
+        let b_chunks = self.b.chunks_exact(lanes);
+        let a_rest = a_chunks.remainder();
+        let b_rest = b_chunks.remainder();
+
+        let [mut sum, mut a_squares, mut b_squares] = [simd.splat_f32s(0.0); 3];
+        for (a, b) in a_chunks.zip(b_chunks) {
             let x = pod_read_unaligned(a.as_flattened());
             let y = pod_read_unaligned(b.as_flattened());
             match self.distance {
@@ -124,13 +142,16 @@ impl WithSimd for Sums<'_> {
                 Distance::L2 => sum = simd.mul_add_e_f32s(simd.sub_f32s(x, y), simd.sub_f32s(x, y), sum),
                 Distance::Cosine => {
                     sum = simd.mul_add_e_f32s(x, y, sum);
-                    of_a = simd.mul_add_e_f32s(x, x, of_a);
-                    of_b = simd.mul_add_e_f32s(y, y, of_b);
+                    a_squares = simd.mul_add_e_f32s(x, x, a_squares);
+                    b_squares = simd.mul_add_e_f32s(y, y, b_squares);
                 }
             }
         }
-        let sums = [simd.reduce_sum_f32s(sum), simd.reduce_sum_f32s(of_a), simd.reduce_sum_f32s(of_b)];
-        self.distance.add_wide(sums.map(f64::from), rest.0, rest.1)
+
+        // Add up the lanes, and then add the elements that did not fill a SIMD register.
+        let sums =
+            [simd.reduce_sum_f32s(sum), simd.reduce_sum_f32s(a_squares), simd.reduce_sum_f32s(b_squares)];
+        self.distance.add_wide(sums.map(f64::from), a_rest, b_rest)
     }
 }
 

@@ -1,4 +1,10 @@
-//! Builds a program: allocates its registers, labels and handlers.
+//! The assembler, which builds a register [`Program`]: it allocates the registers, labels and fault handlers,
+//! and emits the instructions.
+//!
+//! The modules `values` and `conditions` extend it with the translation of expression trees. Nested
+//! constructs take their body as a closure, whose first argument (by convention `code`) is the assembler
+//! again. For example, [`Assembler::block`] passes its body a label that it binds to the end of the body, so
+//! every jump goes forward.
 
 use std::{collections::BTreeSet, mem};
 
@@ -14,28 +20,37 @@ use crate::expr::{Expr, Value, node::Node};
 
 /// A program that is being built.
 ///
-/// Registers are allocated as a stack. A lane that has jumped ahead keeps its values only in registers that
-/// are still allocated, so the first write of a new register may overwrite all lanes.
+/// Registers are allocated as a stack. A lane (a row of the batch) that has jumped ahead keeps its values
+/// only in registers that are still allocated. So the first write of a new register may overwrite all lanes,
+/// and needs no mask.
 pub(super) struct Assembler {
     pub(super) program: Program,
     /// The first free register.
     top: usize,
+    /// The innermost handler, to which the code that follows sends its faults.
     handler: HandlerId,
-    /// The number of [branches](Branches) so far.
+    /// The number of [branches](Branches) so far, which is the index of the next.
     branches: u32,
-    /// Whether a missing value is a fault in the code that follows.
+    /// Whether the code that follows is strict: a missing value, such as a late score, is a fault and not a
+    /// null.
     pub(super) is_strict: bool,
 }
 
 impl Assembler {
+    /// Begins a program for these expressions. Each primitive column that they read gets a register of its
+    /// own.
     pub(super) fn new<'e>(
         schema: &Schema,
         expressions: impl Iterator<Item = &'e Expr>,
         is_strict: bool,
     ) -> Self {
-        let read = BTreeSet::from_iter(expressions.flat_map(Expr::columns));
-        let slots = read.into_iter().filter_map(|column| Some((column, schema.slot(column)?)));
-        let columns = Vec::from_iter(slots.filter(|(_, slot)| slot.kind().is_primitive()));
+        let read: BTreeSet<usize> = expressions.flat_map(Expr::columns).collect();
+        let columns: Vec<_> = read
+            .into_iter()
+            .filter_map(|column| Some((column, schema.slot(column)?)))
+            .filter(|(_, slot)| slot.kind().is_primitive())
+            .collect();
+
         let top = columns.len();
         let program = Program { schema: schema.id(), columns, registers: top, ..Program::default() };
         Assembler { program, top, handler: HandlerId::default(), branches: 0, is_strict }
@@ -47,14 +62,15 @@ impl Assembler {
         Program { branches: Branches::of(&self.program), ..self.program }
     }
 
-    /// Adds an entry. `body` gets the label of its end, and returns its result.
+    /// Adds an entry, a piece of code that can be run on its own. `body` gets the label of its end, and
+    /// returns the register of its result.
     pub(super) fn entry(&mut self, body: impl FnOnce(&mut Self, Label) -> Register) {
         let start = self.program.code.len();
         let result = self.block(body);
         self.program.entries.push((start..self.program.code.len(), result));
     }
 
-    /// Emits code that can jump to its own end, and then frees its registers.
+    /// Emits code that can jump to its own end, whose label `body` gets. Its registers are freed afterwards.
     pub(super) fn block<T>(&mut self, body: impl FnOnce(&mut Self, Label) -> T) -> T {
         let end = self.label();
         let result = self.scope(|code| body(code, end));
@@ -70,20 +86,24 @@ impl Assembler {
         result
     }
 
-    /// Emits code under a handler.
+    /// Emits code under a new handler. A lane whose fault is among those of `catch` continues at `resume`.
+    /// Other faults go to the enclosing handler.
     pub(super) fn catching<T>(
         &mut self,
         catch: Catch,
         resume: Label,
         body: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let outer = mem::replace(&mut self.handler, HandlerId(self.program.handlers.len() as u32));
+        let inner = HandlerId(self.program.handlers.len() as u32);
+        let outer = mem::replace(&mut self.handler, inner);
         self.program.handlers.push(Handler { catch, resume, outer });
+
         let result = body(self);
         self.handler = outer;
         result
     }
 
+    /// Allocates a label, which has no address until it is [bound](Self::bind).
     pub(super) fn label(&mut self) -> Label {
         self.program.labels.push(u32::MAX);
         Label(self.program.labels.len() as u32 - 1)
@@ -94,17 +114,19 @@ impl Assembler {
         self.program.labels[label.0 as usize] = self.program.code.len() as u32;
     }
 
+    /// Allocates a register until the end of the enclosing scope or block.
     pub(super) fn register(&mut self, class: Class) -> Register {
         self.top += 1;
         self.program.registers = self.program.registers.max(self.top);
         Register { index: self.top as u16 - 1, class }
     }
 
-    /// The register of a node that is a primitive column.
+    /// The register into which a column is loaded; `None` if `node` is not a primitive column.
     pub(super) fn column(&self, node: &Node) -> Option<Register> {
         let Node::Column(column) = node else { return None };
         let index = self.program.columns.binary_search_by_key(column, |(column, _)| *column).ok()?;
-        Some(Register { index: index as u16, class: Class::of(Some(self.program.columns[index].1.kind())) })
+        let (_, slot) = self.program.columns[index];
+        Some(Register { index: index as u16, class: Class::of(Some(slot.kind())) })
     }
 
     pub(super) fn emit(&mut self, instruction: Instruction) {
@@ -116,17 +138,21 @@ impl Assembler {
         self.emit(Instruction::JumpIf(test, target));
     }
 
+    /// Like [`jump_if`](Self::jump_if) for a test of a column, but it raises a fault where the column is
+    /// missing.
     pub(super) fn require_and_jump_if(&mut self, test: Test, target: Label) {
         self.emit(Instruction::RequireAndJumpIf { test, target, branch: self.branches });
         self.branches += 1;
     }
 
-    /// Emits an operation whose result has this class. Returns the register with that class.
+    /// Emits an operation that writes `to`. Returns that register with the `class` of the result, which is
+    /// the representation of the values that it holds from here on.
     pub(super) fn assign(&mut self, to: Register, class: Class, operation: Operation) -> Register {
         if class == Class::Text {
             let needed = usize::from(to.index) + 1 - self.program.columns.len();
             self.program.text_registers = self.program.text_registers.max(needed);
         }
+
         let to = Register { class, ..to };
         self.emit(Instruction::Assign(to, operation));
         to
@@ -137,13 +163,14 @@ impl Assembler {
         let operation = match to_bits(value.scalar()) {
             Some(bits) => Operation::Constant(bits),
             None if *value == Value::Null => Operation::Null,
+            // A text, bytes or a vector does not fit into the bits of an instruction.
             None => Operation::Leaf { node: Node::Constant(value.clone()).boxed(), is_strict: false },
         };
         self.assign(to, Class::of(value.scalar().kind()), operation)
     }
 
-    /// Moves the result of one branch into the register that all branches share. They have one class, unless
-    /// they are null.
+    /// Moves the result of one branch, as of a `CASE`, into the register `to` that all branches share, and
+    /// updates the class of `to`. All branches have the same class, except those that are always null.
     pub(super) fn merge(&mut self, to: &mut Register, from: Register) {
         self.assign(*to, from.class, Operation::Move(from));
         if from.class != Class::Null {

@@ -1,4 +1,5 @@
-//! Sets of the rows of a batch.
+//! Sets of lanes. A compiled program runs over a batch of rows, and the *lane* of a row is its index in that
+//! batch.
 
 /// The most rows of a batch.
 pub const MAX_LANES: usize = u64::BITS as usize;
@@ -15,7 +16,7 @@ impl LaneMask {
 
     /// Whether a lane is in the set.
     pub fn contains(self, lane: usize) -> bool {
-        self.0 >> lane & 1 == 1
+        (self.0 >> lane) & 1 == 1
     }
 
     /// Adds a lane.
@@ -34,7 +35,11 @@ impl Iterator for LaneMask {
 
     #[inline]
     fn next(&mut self) -> Option<usize> {
-        let lane = (self.0 != 0).then(|| self.0.trailing_zeros() as usize)?;
+        if self.0 == 0 {
+            return None;
+        }
+        let lane = self.0.trailing_zeros() as usize;
+        // Clears the lowest set bit.
         self.0 &= self.0 - 1;
         Some(lane)
     }

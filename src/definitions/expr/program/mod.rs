@@ -1,13 +1,18 @@
 //! Typed programs: expressions compiled to register code that runs over a batch of rows, one instruction at a
 //! time (vectorised execution: Boncz, Zukowski and Nes, CIDR 2005).
 //!
-//! Each row of a batch is a *lane*. A program is scalar code with forward jumps, and an instruction runs
-//! once, for all lanes that reach it. So a row evaluates exactly the operations that the interpreter would:
-//! it has the same value or the same fault, and spends the same steps. A fault is a jump to a handler.
+//! The inputs of models, computed columns and rules are evaluated for every write. The interpreter would walk
+//! a tree for each row, and dispatch on the type of every value. A program knows its types, and decodes each
+//! instruction once for up to 64 rows.
 //!
-//! - `instruction`: the instruction set;
-//! - `assembler`: registers, labels and handlers; `values` and `conditions` compile trees with it;
-//! - `machine` runs a program on its `registers`; `branches` is its fast path through rules.
+//! Each row of a batch is a *lane*. A program is scalar code with forward jumps only, and an instruction runs
+//! once, for all lanes that reach it. So a row evaluates exactly the operations that the interpreter would.
+//! It has the same value or the same *fault* (an evaluation error), and spends the same steps from the budget
+//! that bounds its work. A fault is a jump to a handler.
+//!
+//! - `instruction` defines the instruction set.
+//! - `assembler` allocates registers, labels and handlers. `values` and `conditions` compile trees with it.
+//! - `machine` runs a program on its `registers`. `branches` is its fast path through rules.
 
 mod assembler;
 mod branches;
@@ -37,11 +42,13 @@ pub use self::{
 };
 use super::{Expr, Predicate, Source, StepBudget, Value};
 
-/// Several compiled expressions over one schema. They share the loads of their columns.
+/// Several compiled expressions over one schema. Each is an *entry*, which can be run on its own. They share
+/// the loads of their columns.
 #[derive(Clone, Debug, Default)]
 pub struct Program {
     schema: SchemaId,
-    /// The primitive columns that it reads, ascending. They are loaded into the first registers.
+    /// The primitive (fixed-width) columns that it reads, ascending. They are loaded into the first
+    /// registers.
     columns: Vec<(usize, Slot)>,
     /// Each instruction with the handler of its faults.
     code: Vec<(Instruction, HandlerId)>,
@@ -49,14 +56,15 @@ pub struct Program {
     labels: Vec<u32>,
     handlers: Vec<Handler>,
     branches: Branches,
-    /// The code of each expression, and the register of its result.
+    /// For each entry, the addresses of its code and the register of its result.
     entries: Vec<(Range<usize>, Register)>,
+    /// The number of registers, including those of the columns.
     registers: usize,
     /// The number of registers after the columns that may hold texts.
     text_registers: usize,
-    /// Whether any code tells missing values from nulls.
+    /// Whether any code is strict, and so tells a missing value, such as a late score, from an ordinary null.
     is_strict: bool,
-    /// Whether a text can get far longer than its row.
+    /// Whether it can make a text that is far longer than its row, as `REPLACE` can.
     grows_texts: bool,
 }
 
@@ -78,18 +86,20 @@ impl<'a> BatchRow<'a> {
         BatchRow { row, cells: row.cells(), key, steps }
     }
 
+    /// The row as the interpreter's functions take it.
     fn source(&self) -> Source<'a> {
         Source::row(self.row, self.key, self.steps)
     }
 }
 
 impl Program {
-    /// An entry for each expression, with the results of [`Expr::eval`].
+    /// Compiles an entry for each expression, with the results of [`Expr::eval`].
     pub fn new(schema: &Schema, expressions: &[&Expr]) -> Self {
         Program::of_values(schema, expressions, false)
     }
 
-    /// An entry for each expression, with the results of [`Expr::eval_known`].
+    /// Compiles an entry for each expression, with the results of [`Expr::eval_known`]: it fails if it
+    /// depends on a missing value.
     pub(crate) fn strict(schema: &Schema, expressions: &[&Expr]) -> Self {
         Program::of_values(schema, expressions, true)
     }
@@ -107,25 +117,30 @@ impl Program {
         assembler.finish()
     }
 
-    /// One entry for a decision list. If rule `n` is the first that is not false, the result is `2n` if it is
-    /// true, and `2n + 1` if it fails or depends on a missing value. If all are false, `n` is their number.
+    /// Compiles a list of rules, of which the first that matches decides, into a single entry.
+    ///
+    /// Its result is the integer `2n` if rule `n` is the first that is true. It is `2n + 1` if rule `n` fails
+    /// or depends on a missing value before any is true. If no rule matches, it is twice the number of rules.
     pub fn of_rules(schema: &Schema, rules: &[Predicate]) -> Self {
-        let mut assembler = Assembler::new(schema, rules.iter().map(|rule| &rule.0), true);
+        let is_strict = true;
+        let mut assembler = Assembler::new(schema, rules.iter().map(|rule| &rule.0), is_strict);
         assembler.entry(|code, end| {
             let result = code.register(Class::Int);
-            let exits = Vec::from_iter((0..=2 * rules.len()).map(|_| code.label()));
+            // There is an exit for each possible result: a pair for each rule, and a last one for no match.
+            let exits: Vec<Label> = (0..=2 * rules.len()).map(|_| code.label()).collect();
+
             for (Predicate(rule), &[matched, failed]) in rules.iter().zip(exits.as_chunks().0) {
-                code.block(|code, next| {
-                    code.catching(
-                        Catch::All,
-                        if Mutant::MissingIsFalse.is_on() { next } else { failed },
-                        |code| {
-                            code.emit(Instruction::Begin(rule.steps as u64));
-                            code.branch(rule.node(), true, true, matched);
-                        },
-                    )
+                code.block(|code, next_rule| {
+                    let on_fault = if Mutant::MissingIsFalse.is_on() { next_rule } else { failed };
+                    code.catching(Catch::All, on_fault, |code| {
+                        code.emit(Instruction::Begin(rule.steps as u64));
+                        code.jump_if_true(rule.node(), matched);
+                    })
                 });
             }
+
+            // The exits are emitted in reverse, so that a row that matches no rule falls through into the
+            // last.
             for (index, exit) in exits.into_iter().enumerate().rev() {
                 code.bind(exit);
                 code.set(result, &Value::Int(index as i64));
@@ -150,7 +165,8 @@ impl Program {
             + self.branches.bytes()
     }
 
-    /// The most rows of a batch. The texts of all its rows are in memory together.
+    /// The most rows of a batch. The texts of all its rows are in memory together, so a program that can make
+    /// long texts takes one row at a time.
     pub fn max_rows(&self) -> usize {
         if self.grows_texts { 1 } else { MAX_LANES }
     }

@@ -1,4 +1,13 @@
-//! The register file: for each register, a value in each lane.
+//! The register file of a running program. Each register has a value for each *lane*, which is a row of the
+//! batch.
+//!
+//! A register is a run of 64-bit words: two masks with a bit for each lane, and then the bits of the value in
+//! each lane. This covers the *primitive* values: bools, integers, timestamps and floats. Texts, bytes and
+//! vectors are kept in a separate table. The words are `Cell`s, so that an instruction can write one register
+//! while it reads others.
+//!
+//! The first registers hold the primitive columns that the program reads, which are loaded once for the
+//! batch.
 
 use std::{cell::Cell, mem};
 
@@ -11,7 +20,7 @@ use super::{
 };
 use crate::expr::Value;
 
-/// The words of a register before its values.
+/// The number of words of a register before its values: the masks `present` and `missing`.
 const MASKS: usize = 2;
 
 /// The registers for a batch of at most `LANES` rows.
@@ -21,22 +30,24 @@ pub(super) struct Registers<'a, const LANES: usize> {
     words: Vec<Cell<u64>>,
     /// The values that are not primitive, by register and lane.
     texts: Vec<Value<'a>>,
+    /// The index of the first register in `texts`. Those before it hold columns.
     first_text: usize,
 }
 
-/// One register.
+/// A view of one register.
 #[derive(Clone, Copy)]
 pub(super) struct RegisterRef<'r> {
     /// The lanes that are not null.
     pub(super) present: &'r Cell<u64>,
-    /// The lanes in which a column is missing.
+    /// The lanes in which a column is missing: it should have a value that could not be had, or it is NaN. It
+    /// is set only for columns, and only if the program has strict code.
     pub(super) missing: &'r Cell<u64>,
     /// The bits of primitive values. Those of a null are arbitrary.
     pub(super) bits: &'r [Cell<u64>],
 }
 
 impl RegisterRef<'_> {
-    /// The lanes whose bits satisfy a predicate.
+    /// The mask of the lanes whose bits satisfy a predicate. It includes null lanes whose arbitrary bits do.
     #[inline(always)]
     pub(super) fn select(self, predicate: impl Fn(u64) -> bool) -> u64 {
         self.bits.iter().rev().fold(0, |lanes, bits| lanes << 1 | u64::from(predicate(bits.get())))
@@ -51,14 +62,21 @@ impl RegisterRef<'_> {
     /// The lanes that pass a test of this register.
     #[inline(always)]
     pub(super) fn passing(self, test: Test) -> u64 {
-        let values = match test.of.class != Class::Float && test.orders.ignores_order() {
-            true => u64::from(test.passes(0)).wrapping_neg(),
-            false => self.select(|bits| test.passes(bits)),
+        // A test for null has the same result for all values, so they need not be read. That does not hold
+        // for floats, because NaN counts as null.
+        let ignores_values = test.of.class != Class::Float && test.orders.ignores_order();
+        let by_value = if ignores_values {
+            if test.passes(0) { u64::MAX } else { 0 }
+        } else {
+            self.select(|bits| test.passes(bits))
         };
-        if test.orders.has_unordered() { values | !self.present.get() } else { values & self.present.get() }
+
+        let null_passes = test.orders.has_unordered();
+        if null_passes { by_value | !self.present.get() } else { by_value & self.present.get() }
     }
 
-    /// Overwrites all lanes with a function that cannot fail, and is null if an operand is.
+    /// Overwrites all lanes with a function of two registers. The result is null where an operand is. The
+    /// function also runs on the arbitrary bits of null lanes, so it must not fail.
     #[inline(always)]
     pub(super) fn combine(self, [left, right]: [RegisterRef<'_>; 2], function: impl Fn(u64, u64) -> u64) {
         self.present.set(left.present.get() & right.present.get());
@@ -67,51 +85,63 @@ impl RegisterRef<'_> {
         }
     }
 
-    /// Sets which of some lanes are not null.
+    /// Copies the bits of `lanes` from `present` into the register's mask, and leaves the other lanes alone.
     #[inline(always)]
     pub(super) fn set_present(self, lanes: LaneMask, present: u64) {
-        self.present.update(|before| before & !lanes.0 | present & lanes.0);
+        self.present.update(|before| (before & !lanes.0) | (present & lanes.0));
     }
 }
 
 impl<'a, const LANES: usize> Registers<'a, LANES> {
-    /// Loads the primitive columns of a program.
+    /// Allocates the registers of a program, and loads its primitive columns from the rows.
     #[inline]
     pub(super) fn load(program: &Program, rows: &[BatchRow<'a>]) -> Self {
         let mut texts = Vec::new();
         texts.resize_with(program.text_registers * rows.len(), || Value::Null);
         let words = vec![Cell::new(0); program.registers * (MASKS + rows.len())];
         let registers = Registers { rows: rows.len(), words, texts, first_text: program.columns.len() };
+        // With one lane, this tells the compiler that there is exactly one row.
         let rows = &rows[..registers.rows()];
-        let marked = program
-            .is_strict
-            .then(|| rows.iter().rev().fold(0, |lanes, row| lanes << 1 | u64::from(row.row.has_marks())));
+
+        // A missing value is usually null. It can be something else only in a row that has missing flags.
+        let mut marked = 0;
+        if program.is_strict {
+            for (lane, row) in rows.iter().enumerate() {
+                if row.row.has_marks() {
+                    marked |= 1 << lane;
+                }
+            }
+        }
+
         for (index, &(column, slot)) in (0..).zip(&program.columns) {
             let class = Class::of(Some(slot.kind()));
-            let vector = registers.get(Register { index, class });
+            let register = registers.get(Register { index, class });
+
             let mut nulls = 0;
             slot.scan(
-                rows.iter().map(|row| row.cells).zip(vector.bits.iter().enumerate()),
+                rows.iter().map(|row| row.cells).zip(register.bits.iter().enumerate()),
                 #[inline(always)]
                 |(lane, cell), value| match to_bits(value) {
                     Some(bits) => cell.set(bits),
                     None => nulls |= 1 << lane,
                 },
             );
-            vector.present.set(!nulls);
-            if let Some(marked) = marked {
-                let lacking = LaneMask(nulls | marked).filter(|lane| rows[*lane].row.lacks(column));
-                vector.missing.set(
-                    lacking.fold(if class == Class::Float { vector.nans() } else { 0 }, |lanes, lane| {
-                        lanes | 1 << lane
-                    }),
-                );
+            register.present.set(!nulls);
+
+            if program.is_strict {
+                let mut missing = if class == Class::Float { register.nans() } else { 0 };
+                for lane in LaneMask(nulls | marked) {
+                    if rows[lane].row.lacks(column) {
+                        missing |= 1 << lane;
+                    }
+                }
+                register.missing.set(missing);
             }
         }
         registers
     }
 
-    /// The number of rows, as a constant where that is possible.
+    /// The number of rows. With one lane it is a constant, so the compiler can remove the loops over lanes.
     #[inline(always)]
     fn rows(&self) -> usize {
         if LANES == 1 { 1 } else { self.rows }
@@ -124,7 +154,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         RegisterRef { present: &masks[0], missing: &masks[1], bits }
     }
 
-    /// The words of each register, if `LANES` is 1.
+    /// The words of each register: `present`, `missing` and the value. It is valid only if `LANES` is 1.
     pub(super) fn of_one_lane(&self) -> &[[Cell<u64>; MASKS + 1]] {
         self.words.as_chunks().0
     }
@@ -136,10 +166,10 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     /// The value in one lane; `None` for a text, bytes or a vector.
     #[inline(always)]
     pub(super) fn primitive(&self, register: Register, lane: usize) -> Option<Scalar<'static>> {
-        let vector = self.get(register);
-        let bits = vector.bits[lane].get();
+        let view = self.get(register);
+        let bits = view.bits[lane].get();
         Some(match register.class {
-            _ if !LaneMask(vector.present.get()).contains(lane) => Scalar::Null,
+            _ if !LaneMask(view.present.get()).contains(lane) => Scalar::Null,
             Class::Null => Scalar::Null,
             Class::Bool => Scalar::Bool(bits != 0),
             Class::Int => Scalar::I64(bits.cast_signed()),
@@ -158,20 +188,22 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     /// The value in one lane. A text is moved out.
     #[inline]
     pub(super) fn take(&mut self, register: Register, lane: usize) -> Value<'a> {
-        self.primitive(register, lane).map_or_else(
-            || {
+        match self.primitive(register, lane) {
+            Some(scalar) => Value::from(scalar),
+            None => {
                 let index = self.text_index(register, lane);
                 mem::replace(&mut self.texts[index], Value::Null)
-            },
-            Value::from,
-        )
+            }
+        }
     }
 
+    /// Sets the value in one lane. It must be null, or have the class of the register.
     #[inline]
     pub(super) fn set(&mut self, register: Register, lane: usize, value: Value<'a>) {
-        let vector = self.get(register);
+        let view = self.get(register);
         let scalar = value.scalar();
-        vector.set_present(LaneMask(1 << lane), u64::from(!scalar.is_null()) << lane);
+        view.set_present(LaneMask(1 << lane), u64::from(!scalar.is_null()) << lane);
+
         if register.class == Class::Text {
             let index = self.text_index(register, lane);
             self.texts[index] = value;
@@ -180,12 +212,12 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
                 [Class::Null, register.class].contains(&Class::of(scalar.kind())),
                 "{value:?} in {register:?}"
             );
-            vector.bits[lane].set(to_bits(scalar).unwrap_or(0));
+            view.bits[lane].set(to_bits(scalar).unwrap_or(0));
         }
     }
 }
 
-/// The bits of a primitive value: those of an `i64` or an `f64`.
+/// The bits of a primitive value: those of an `i64` or an `f64`. `None` for null and all other values.
 #[inline(always)]
 pub(super) fn to_bits(value: Scalar<'_>) -> Option<u64> {
     match value {

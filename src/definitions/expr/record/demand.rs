@@ -1,4 +1,8 @@
-//! Implicit conversions of fields. Unlike casts, they never round.
+//! Implicit conversions of the fields of a connector's record.
+//!
+//! A field has no declared type, and the same datum may arrive as `100`, `100.0` or `"100"`. The compiler
+//! derives a [`Demand`] from the context of each field, and [`Demand::convert`] brings the value to that type
+//! for each record. Unlike casts, these conversions never round: `1.5` is not an integer.
 
 use crate::expr::{
     cast::Target,
@@ -8,7 +12,7 @@ use crate::expr::{
     value::{Type, Value},
 };
 
-/// Floats hold every integer below 2^53.
+/// 2^53. Floats hold every integer below it.
 const EXACT_LIMIT: f64 = 9_007_199_254_740_992.0;
 const INCOMPARABLE: Fault = Fault::Argument(&(
     "a number is compared with a value of another type",
@@ -49,8 +53,7 @@ impl Demand {
         }
     }
 
-    /// Converts a value of any type. Empty text is null in the types that have no empty value, as a cell of
-    /// CSV is.
+    /// Converts a value of any type to the demanded one.
     pub(in crate::expr) fn convert<'v>(
         self,
         value: Value<'v>,
@@ -58,108 +61,157 @@ impl Demand {
     ) -> Result<Value<'v>, Fault> {
         match (self, value) {
             (_, Value::Null) => Ok(Value::Null),
-            (Demand::Text, value @ Value::Str(_)) | (Demand::Bytes, value @ Value::Bytes(_)) => Ok(value),
-            (Demand::Text, Value::Timestamp(at)) => Ok(Value::Str(at.to_string().into())),
+
+            (Demand::Text, value @ Value::Str(_)) => Ok(value),
+            (Demand::Text, Value::Timestamp(time)) => Ok(Value::Str(time.to_string().into())),
             (Demand::Text, value) => Target::Str.cast(value, Type::Float, source),
+
+            (Demand::Bytes, value @ Value::Bytes(_)) => Ok(value),
             (Demand::Bytes, Value::Str(text)) => {
-                source.scan(text.len()).map(|()| Value::Bytes(text.into_owned().into_bytes().into()))
+                source.scan(text.len())?;
+                Ok(Value::Bytes(text.into_owned().into_bytes().into()))
             }
             (Demand::Bytes, _) => Err(Fault::Cast("bytes")),
+
+            // The remaining types read bytes as text. They have no empty value, so an empty text is null, as
+            // an empty cell of CSV is.
             (_, value @ Value::Bytes(_)) => self.convert(Demand::Text.convert(value, source)?, source),
             (_, Value::Str(text)) if text.is_empty() => Ok(Value::Null),
+
             (Demand::Time, value) => Target::Time(Type::Timestamp).cast(value, Type::Unknown, source),
-            (_, value) => match (self, number(&value, source)?) {
-                (Demand::Bool, None) => Target::Bool.cast(value, Type::Str, source),
-                (Demand::Bool, Some(Value::Int(bit @ (0 | 1)))) => Ok(Value::Bool(bit == 1)),
-                (Demand::Bool, _) => Err(Fault::Cast("a bool")),
-                (Demand::Number, Some(number)) | (_, Some(number @ Value::Int(_))) => Ok(number),
-                (Demand::Number, None) => Err(Fault::Cast("a number of 64 bits")),
+            (Demand::Bool, value) => match number(&value, source)? {
+                Some(Value::Int(bit @ (0 | 1))) => Ok(Value::Bool(bit == 1)),
+                Some(_) => Err(Fault::Cast("a bool")),
+                None => Target::Bool.cast(value, Type::Str, source),
+            },
+            (Demand::Number, value) => match number(&value, source)? {
+                Some(number) => Ok(number),
+                None => Err(Fault::Cast("a number of 64 bits")),
+            },
+            (Demand::Integer, value) => match number(&value, source)? {
+                Some(integer @ Value::Int(_)) => Ok(integer),
                 _ => Err(Fault::Cast("an integer")),
             },
         }
     }
 }
 
-/// The canonical form of a number or its text: an integer if it is whole. `None` also for an integer beyond
-/// 64 bits.
+/// The canonical form of a number, or of the text of one: an integer if it is whole, and otherwise a float.
+/// `None` for any other value, and for the text of an integer beyond 64 bits.
 fn number(value: &Value<'_>, source: &Source<'_>) -> Result<Option<Value<'static>>, Fault> {
-    let canonical = |float: f64| match float.fract() == 0.0 && float.abs() < EXACT_LIMIT {
-        true => Value::Int(float as i64),
-        false => Value::Float(float),
-    };
     Ok(match value {
         Value::Int(integer) => Some(Value::Int(*integer)),
         Value::Float(float) => Some(canonical(*float)),
         Value::Str(text) => {
             source.convert(text)?;
-            let text = text.trim();
-            let whole = text
-                .trim_end_matches('0')
-                .strip_suffix('.')
-                .filter(|whole| !whole.is_empty())
-                .unwrap_or(text);
-            match whole.trim_start_matches(['-', '+']).bytes().all(|byte| byte.is_ascii_digit()) {
-                true => whole.parse().ok().map(Value::Int),
-                false => text.parse().ok().map(canonical),
-            }
+            parse_number(text.trim())
         }
         _ => None,
     })
 }
 
-/// Prepares a field for a cast: the text of a number or a bool is cast as that number or bool is.
+/// Parses a number into its canonical form. An integer is parsed as such, also if it ends with `.0`, because
+/// a float would round a long one such as an id.
+fn parse_number(text: &str) -> Option<Value<'static>> {
+    let without_zero_fraction = match text.trim_end_matches('0').strip_suffix('.') {
+        Some(whole) if !whole.is_empty() => whole,
+        _ => text,
+    };
+
+    let digits = without_zero_fraction.trim_start_matches(['-', '+']);
+    if digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        without_zero_fraction.parse().ok().map(Value::Int)
+    } else {
+        text.parse().ok().map(canonical)
+    }
+}
+
+/// A float as an integer, if it is whole and small enough to be exact.
+fn canonical(float: f64) -> Value<'static> {
+    let is_integer = float.fract() == 0.0 && float.abs() < EXACT_LIMIT;
+    if is_integer { Value::Int(float as i64) } else { Value::Float(float) }
+}
+
+/// Prepares a field for an explicit cast. The text of a number or a bool is cast as that number or bool is,
+/// so that `CAST(x AS INT)` gives the same for `"1.5"` as for `1.5`.
 pub(in crate::expr) fn for_cast<'v>(
     value: Value<'v>,
     to: Target,
     source: &Source<'_>,
 ) -> Result<Value<'v>, Fault> {
+    if to == Target::Str {
+        return Demand::Text.convert(value, source);
+    }
+
     Ok(match value {
-        _ if to == Target::Str => Demand::Text.convert(value, source)?,
         Value::Bytes(_) => for_cast(Demand::Text.convert(value, source)?, to, source)?,
         Value::Str(text) if text.is_empty() => Value::Null,
         Value::Str(text) if text.eq_ignore_ascii_case("true") => Value::Bool(true),
         Value::Str(text) if text.eq_ignore_ascii_case("false") => Value::Bool(false),
         _ => match number(&value, source)? {
+            // A cast to a date rounds only a timestamp down to midnight, so milliseconds must become one
+            // first.
             Some(millis @ Value::Int(_)) if to == Target::Time(Type::Date) => {
                 Demand::Time.convert(millis, source)?
             }
-            number => number.unwrap_or(value),
+            Some(number) => number,
+            None => value,
         },
     })
 }
 
-/// Compares two fields: as numbers if both are, else as times if both are, else as texts.
+/// Compares two fields. Neither gives the other a type, so their values decide: they are compared as numbers
+/// if both are, else as times if both are, else as texts.
 pub(in crate::expr) fn compare_fields(op: Comparison, fields: [&Value<'_>; 2], source: &Source<'_>) -> Truth {
-    if fields.iter().any(|field| matches!(field, Value::Null)) {
+    let [left, right] = fields;
+    if matches!(left, Value::Null) || matches!(right, Value::Null) {
         return Ok(None);
     }
-    let both = |demand: Demand| {
-        let convert = |at: usize| demand.convert(fields[at].borrowed(), source);
-        compared(op, &convert(0)?, &convert(1)?, source)
+    let compare_as = |demand: Demand| -> Truth {
+        let left = demand.convert(left.borrowed(), source)?;
+        let right = demand.convert(right.borrowed(), source)?;
+        compared(op, &left, &right, source)
     };
-    let is_number =
-        |at: usize| number(fields[at], source).map(|number| number.is_some() && !is_code(fields[at]));
-    match (is_number(0)?, is_number(1)?) {
-        (true, true) => both(Demand::Number),
-        _ if !fields.iter().any(|field| is_code(field))
-            && let Ok(Some(truth)) = both(Demand::Time) =>
-        {
-            Ok(Some(truth))
-        }
-        (true, _) | (_, true) if !matches!(op, Comparison::Equal | Comparison::NotEqual) => {
-            both(Demand::Number).map_err(|_| INCOMPARABLE)
-        }
-        _ if fields.iter().all(|field| field.as_bytes().is_some()) => {
-            compared(op, fields[0], fields[1], source)
-        }
-        _ => both(Demand::Text),
+
+    let left_is_number = is_number(left, source)?;
+    let right_is_number = is_number(right, source)?;
+    if left_is_number && right_is_number {
+        return compare_as(Demand::Number);
     }
+
+    if !is_code(left)
+        && !is_code(right)
+        && let Ok(Some(truth)) = compare_as(Demand::Time)
+    {
+        return Ok(Some(truth));
+    }
+
+    // A number can be unequal to a text, but only another number can be less or greater: `10` and `007` have
+    // an order, while `10` and `abc` have none.
+    let needs_order = !matches!(op, Comparison::Equal | Comparison::NotEqual);
+    if needs_order && (left_is_number || right_is_number) {
+        return compare_as(Demand::Number).map_err(|_| INCOMPARABLE);
+    }
+
+    // Texts and bytes are compared as they are, so that bytes need not be valid UTF-8.
+    if left.as_bytes().is_some() && right.as_bytes().is_some() {
+        return compared(op, left, right, source);
+    }
+    compare_as(Demand::Text)
+}
+
+/// Whether a value is a number, or a text that is meant as one.
+fn is_number(value: &Value<'_>, source: &Source<'_>) -> Result<bool, Fault> {
+    Ok(number(value, source)?.is_some() && !is_code(value))
 }
 
 /// Whether a text is an identifier, although it might parse as a number: `007`, `+49`, `12e4`, `Nan`.
 fn is_code(value: &Value<'_>) -> bool {
     let Value::Str(text) = value else { return false };
-    matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
-        || text.bytes().all(|byte| byte.is_ascii_alphanumeric())
-            && text.bytes().any(|byte| byte.is_ascii_alphabetic())
+    let has_leading_zero_or_plus = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..]);
+    if has_leading_zero_or_plus {
+        return true;
+    }
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && text.bytes().any(|byte| byte.is_ascii_alphabetic())
 }

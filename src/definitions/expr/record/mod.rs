@@ -1,8 +1,13 @@
-//! Expressions over the records of a source, whose fields have no declared types.
+//! Expressions over the records of a source connector, such as the JSON messages of a Kafka topic. They
+//! filter the records, and compute the columns and the key of a row from them.
 //!
-//! A field takes the type that its context [demands](Demand), as an unknown literal does in PostgreSQL. So an
+//! Unlike columns, the fields of a record have no declared types. A field takes the type that its context
+//! [demands](Demand), as an unknown literal does in PostgreSQL: in `amount > 100` it is a number. So an
 //! expression is type-checked once, and means the same for JSON's `100`, `100.0` and `"100"`, and for a cell
 //! of CSV.
+//!
+//! The expression never sees the record itself. It lists the [fields](RecordExpr::fields) that it reads, and
+//! the caller passes an [`Argument`] for each.
 
 mod demand;
 mod path;
@@ -29,7 +34,7 @@ use super::{
 #[derive(Clone, Debug)]
 pub struct RecordExpr {
     expr: Expr,
-    /// The fields that it reads, by their slot.
+    /// The fields that it reads. `Node::Slot` holds an index into this list.
     fields: Vec<FieldPath>,
 }
 
@@ -41,20 +46,23 @@ pub struct Argument<'a> {
 }
 
 impl<'a> Argument<'a> {
-    /// `None` is a value that the record does not disclose.
+    /// `None` stands for a value that the record does not disclose, such as a column that a change from
+    /// PostgreSQL leaves out. Unlike a null, it leaves the result of the expression unknown.
     pub fn new(value: Option<Scalar<'a>>) -> Self {
         Argument { value, is_read: Cell::new(false) }
     }
 
-    /// Whether the evaluation has reached the field.
+    /// Whether the evaluation has read the field. It may have been skipped, as by `COALESCE`.
     pub fn is_read(&self) -> bool {
         self.is_read.get()
     }
 
+    /// Returns the value, and notes that it has been read.
     pub(super) fn read(&self) -> std::result::Result<Value<'a>, Fault> {
         self.is_read.set(true);
         Ok(match self.value.ok_or(Fault::Missing)? {
-            // The shortest decimal, as a text encoding has it: the `f32` 0.1 equals 0.1.
+            // An `f32` is widened through its shortest decimal, which is what JSON or CSV would hold. So the
+            // `f32` 0.1 equals 0.1, and not 0.10000000149.
             Scalar::F32(number) => Value::Float(number.to_string().parse().unwrap_or(number.into())),
             value => value.into(),
         })
@@ -79,10 +87,12 @@ impl RecordExpr {
         Ok(RecordExpr { expr: Predicate::new(expr)?.0, fields })
     }
 
+    /// `demand` is the type of the result if the whole expression is a field.
     fn compile(text: &str, demand: Option<Demand>) -> Result<Self> {
         let mut tokens = parse::tokens(text)?;
         let paths = Paths::extract(&mut tokens)?;
-        let typed = compile::over_record(&parse::expression_of(tokens, text)?, &paths, demand)?;
+        let tree = parse::expression_of(tokens, text)?;
+        let typed = compile::over_record(&tree, &paths, demand)?;
         Ok(RecordExpr { expr: Expr::new(text.into(), typed, None), fields: paths.into_fields() })
     }
 
@@ -96,9 +106,12 @@ impl RecordExpr {
         &self.fields
     }
 
-    /// The field, if it is nothing else.
+    /// The field, if the expression is nothing but a field.
     pub fn as_field(&self) -> Option<&FieldPath> {
-        self.fields.first().filter(|_| matches!(self.expr.node(), Node::Slot(_)))
+        match self.expr.node() {
+            Node::Slot(_) => self.fields.first(),
+            _ => None,
+        }
     }
 
     /// For each field, whether the expression provides for its absence: by `COALESCE`, `IS NULL`, `IS TRUE`
@@ -109,14 +122,20 @@ impl RecordExpr {
         optional
     }
 
-    /// A number for each field. The fields of one `COALESCE`, which stand in for each other, have the same.
+    /// For each field, the number of its group. The fields of one `COALESCE` stand in for each other, so they
+    /// share a group. Every other field has its own.
     pub fn field_groups(&self) -> Vec<usize> {
-        let mut groups = Vec::from_iter(0..self.fields.len());
-        for coalesce in nodes(self.expr.node()).into_iter().filter(|node| matches!(node, Node::Coalesce(_))) {
-            let mut group = None;
-            for node in nodes(coalesce) {
-                if let Node::Slot(slot) = *node {
-                    groups[slot] = *group.get_or_insert(groups[slot]);
+        let mut groups: Vec<usize> = (0..self.fields.len()).collect();
+        for node in nodes(self.expr.node()) {
+            if !matches!(node, Node::Coalesce(_)) {
+                continue;
+            }
+
+            // All fields within it join the group of the first.
+            let mut first_group = None;
+            for inner in nodes(node) {
+                if let Node::Slot(slot) = *inner {
+                    groups[slot] = *first_group.get_or_insert(groups[slot]);
                 }
             }
         }
@@ -125,25 +144,34 @@ impl RecordExpr {
 
     /// The indices of the fields that become numbers without a cast.
     pub fn numeric_fields(&self) -> Vec<usize> {
-        let numeric = |node: &Node| match node {
-            Node::Call { function: Function::Convert(Demand::Number | Demand::Integer), of, .. }
-                if let [Node::Slot(slot)] = &of[..] =>
+        let mut slots = Vec::new();
+        for node in nodes(self.expr.node()) {
+            if let Node::Call { function, of: arguments, .. } = node
+                && matches!(function, Function::Convert(Demand::Number | Demand::Integer))
+                && let [Node::Slot(slot)] = arguments.as_slice()
             {
-                Some(*slot)
+                slots.push(*slot);
             }
-            _ => None,
-        };
-        nodes(self.expr.node()).into_iter().filter_map(numeric).collect()
+        }
+        slots
     }
 
-    /// Whether the expression ends by turning an instant into the local time of a zone other than UTC.
+    /// Whether the expression ends by turning an instant into the local time of a zone other than UTC. A
+    /// timestamp column would store that time as if it were UTC, so the connector warns of it.
     pub fn gives_local_time(&self) -> bool {
-        matches!(self.expr.node(), Node::Call { function: Function::AtTimeZone { is_local: false, .. }, of, .. }
-            if !matches!(of.last(), Some(Node::Constant(Value::Str(zone))) if zone.eq_ignore_ascii_case("UTC")))
+        let Node::Call { function: Function::AtTimeZone { is_local: false, .. }, of: arguments, .. } =
+            self.expr.node()
+        else {
+            return false;
+        };
+        match arguments.last() {
+            Some(Node::Constant(Value::Str(zone))) => !zone.eq_ignore_ascii_case("UTC"),
+            _ => true,
+        }
     }
 
-    /// The expression's value, given an argument for each of its fields. `None` if it depends on one that is
-    /// not disclosed.
+    /// Evaluates the expression, given an argument for each of its fields. `None` if the value depends on a
+    /// field that the record does not disclose.
     ///
     /// # Errors
     /// Those of [`Expr::eval`], and `invalid` for a field that does not convert to the type that is demanded.
@@ -154,8 +182,9 @@ impl RecordExpr {
     ) -> Result<Option<Value<'v>>> {
         let source = Source::record(arguments, steps);
         match self.expr.admit(&source).and_then(|node| eval(node, &source)) {
+            Ok(value) => Ok(Some(value)),
             Err(Fault::Missing) => Ok(None),
-            result => result.map(Some).map_err(|fault| fault.explain(self.text())),
+            Err(fault) => Err(fault.explain(self.text())),
         }
     }
 }
@@ -166,6 +195,8 @@ impl PartialEq for RecordExpr {
     }
 }
 
+/// Sets `optional` for each field that is read below a node that handles null. `is_guarded` says whether
+/// there is such a node above `node`.
 fn mark_optional(node: &Node, is_guarded: bool, optional: &mut [bool]) {
     if let Node::Slot(slot) = node {
         optional[*slot] |= is_guarded;
@@ -174,7 +205,7 @@ fn mark_optional(node: &Node, is_guarded: bool, optional: &mut [bool]) {
     node.each_operand(&mut |operand| mark_optional(operand, is_guarded, optional));
 }
 
-/// A node and all below it, each before its operands.
+/// A node and all nodes below it, each before its operands.
 fn nodes(root: &Node) -> Vec<&Node> {
     let mut all = vec![root];
     root.each_operand(&mut |operand| all.extend(nodes(operand)));

@@ -1,6 +1,9 @@
-//! Paths of fields: `total.value`, `items[1].sku`, `"odd name"`, `@key.id`.
+//! Paths to the fields of a connector's record: `total.value`, `items[1].sku`, `"odd name"`, `@key.id`.
 //!
-//! Each path becomes one name before the expression is parsed, so that its members may be keywords.
+//! The members of a path may be SQL keywords, which the parser would misread. So it never sees a path.
+//! [`Paths::extract`] replaces the tokens of each with one quoted name, and remembers the path by its
+//! position in the text. When the compiler meets that name, [`Paths::resolve`] gives it a *slot*: the index
+//! of the field among the arguments of an evaluation.
 
 use std::{cell::RefCell, collections::BTreeMap, fmt};
 
@@ -71,12 +74,15 @@ impl FieldPath {
         FieldPath { part: Part::Value, steps: vec![Step::Member(name.to_owned())] }
     }
 
-    /// The part of this name, or else a field such as Logstash's `@timestamp`.
+    /// The path that `@word` names: a part of the record, or else a field whose name begins with `@`, such as
+    /// Logstash's `@timestamp`.
     fn after_at_sign(word: &str) -> Self {
         let name = format!("@{word}");
         let parts = [Part::Key, Part::Headers, Part::Time, Part::Topic, Part::Id];
-        let part = parts.into_iter().find(|part| part.name() == name);
-        part.map_or_else(|| FieldPath::named(&name), |part| FieldPath { part, steps: Vec::new() })
+        match parts.into_iter().find(|part| part.name() == name) {
+            Some(part) => FieldPath { part, steps: Vec::new() },
+            None => FieldPath::named(&name),
+        }
     }
 }
 
@@ -93,66 +99,88 @@ impl fmt::Display for Step {
 /// The paths of one expression.
 #[derive(Default)]
 pub(in crate::expr) struct Paths {
+    /// The paths that were replaced, by their position in the text.
     by_start: BTreeMap<Location, FieldPath>,
-    /// The distinct fields that the compiler has met.
+    /// The distinct fields that the compiler has met. The index of each is its slot.
     slots: RefCell<Vec<FieldPath>>,
 }
 
 impl Paths {
-    /// Replaces each path of several tokens with a quoted name, and likewise a keyword that is the whole
-    /// expression.
+    /// Replaces each path of several tokens with a quoted name.
     pub(super) fn extract(tokens: &mut Vec<TokenWithSpan>) -> Result<Self> {
+        // A single word is normally left to the parser, because it may be a keyword. But a word that is the
+        // whole expression, such as `interval`, names a field unless it is a literal.
+        let is_one_name = match tokens.as_slice() {
+            [TokenWithSpan { token: Token::Word(word), .. }] => {
+                !matches!(word.keyword, Keyword::TRUE | Keyword::FALSE | Keyword::NULL)
+            }
+            _ => false,
+        };
+
         let mut paths = Paths::default();
-        let is_one_name = matches!(&tokens[..], [TokenWithSpan { token: Token::Word(word), .. }]
-            if !matches!(word.keyword, Keyword::TRUE | Keyword::FALSE | Keyword::NULL));
-        for at in 0.. {
-            let Some(start) = tokens.get(at).map(|token| token.span.start) else { break };
-            let refuse = |(what, hint): Refusal| {
+        let mut index = 0;
+        while index < tokens.len() {
+            let start = tokens[index].span.start;
+            let found = leading_path(&tokens[index..]).map_err(|(what, hint)| {
                 Error::invalid(format!("the field{} {what}", position(start))).hint(hint)
-            };
-            if let Some((path, len)) = leading_path(&tokens[at..]).map_err(refuse)?
+            })?;
+
+            if let Some((path, len)) = found
                 && (len > 1 || is_one_name)
             {
-                let written: String = tokens[at..at + len].iter().map(ToString::to_string).collect();
-                tokens.drain(at + 1..at + len);
-                tokens[at].token = Token::make_word(&written, Some('"'));
+                let written: String = tokens[index..index + len].iter().map(ToString::to_string).collect();
+                tokens.drain(index + 1..index + len);
+                tokens[index].token = Token::make_word(&written, Some('"'));
                 paths.by_start.insert(start, path);
             }
+            index += 1;
         }
         Ok(paths)
     }
 
-    /// The slot that a name reads, and its type.
+    /// The node that reads the field with this name, and its type. All uses of one field share a slot.
     pub(in crate::expr) fn resolve(&self, name: &Ident) -> (Node, Type) {
-        let path =
-            self.by_start.get(&name.span.start).cloned().unwrap_or_else(|| FieldPath::named(&name.value));
+        let path = match self.by_start.get(&name.span.start) {
+            Some(path) => path.clone(),
+            None => FieldPath::named(&name.value),
+        };
         let value_type = if path.part == Part::Time { Type::Timestamp } else { Type::Unknown };
+
         let mut slots = self.slots.borrow_mut();
-        let slot = slots.iter().position(|known| *known == path).unwrap_or(slots.len());
-        if slot == slots.len() {
-            slots.push(path);
-        }
+        let slot = match slots.iter().position(|known| *known == path) {
+            Some(slot) => slot,
+            None => {
+                slots.push(path);
+                slots.len() - 1
+            }
+        };
         (Node::Slot(slot), value_type)
     }
 
+    /// The fields that the compiler has met, in the order of their slots.
     pub(super) fn into_fields(self) -> Vec<FieldPath> {
         self.slots.into_inner()
     }
 }
 
-/// The fault of a path, and its remedy.
+/// The error of a malformed path: the end of the message "the field ..", and a hint.
 type Refusal = (&'static str, &'static str);
 
-/// The path that the tokens begin with, and the number of its tokens.
+/// Parses the path at the start of `tokens`. Returns it with the number of its tokens, or `None` if no path
+/// begins there.
 fn leading_path(tokens: &[TokenWithSpan]) -> std::result::Result<Option<(FieldPath, usize)>, Refusal> {
-    let three_from = |at: usize| [at, at + 1, at + 2].map(|at| tokens.get(at).map(|next| &next.token));
-    let (mut path, mut len) = match three_from(0) {
+    // Spaces are tokens too, so a path ends at the first space.
+    let peek_three =
+        |start: usize| [start, start + 1, start + 2].map(|index| tokens.get(index).map(|next| &next.token));
+
+    let (mut path, mut len) = match peek_three(0) {
         [Some(Token::AtSign), Some(Token::Word(word)), _] => (FieldPath::after_at_sign(&word.value), 2),
         [Some(Token::Word(word)), ..] => (FieldPath::named(&word.value), 1),
         _ => return Ok(None),
     };
+
     loop {
-        let (step, step_len) = match three_from(len) {
+        let (step, step_len) = match peek_three(len) {
             [Some(Token::Period), Some(Token::Word(word)), _] => (Step::Member(word.value.clone()), 2),
             [Some(Token::LBracket), Some(Token::SingleQuotedString(name)), Some(Token::RBracket)] => {
                 (Step::Member(name.clone()), 3)
@@ -165,6 +193,7 @@ fn leading_path(tokens: &[TokenWithSpan]) -> std::result::Result<Option<(FieldPa
             [Some(Token::LBracket), ..] => {
                 return Err(("has an invalid index", "elements are counted from 1, as in `items[1]`"));
             }
+            // `user-agent` is probably meant as one name, but would be read as the difference of two fields.
             [Some(Token::Minus), Some(Token::Word(Word { quote_style: None, .. })), _] => {
                 return Err((
                     "has a hyphen",
@@ -176,6 +205,7 @@ fn leading_path(tokens: &[TokenWithSpan]) -> std::result::Result<Option<(FieldPa
         path.steps.push(step);
         len += step_len;
     }
+
     match (path.part, &path.steps[..]) {
         (Part::Headers, [] | [Step::Element(_), ..]) => Err(("names no header", "write `@headers.NAME`")),
         (Part::Time | Part::Topic | Part::Id, [_, ..]) => {

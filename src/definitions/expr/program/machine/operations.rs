@@ -1,5 +1,12 @@
-//! The operations that compute values. Those of primitives are loops over a register, and the others take
-//! lane by lane. Both call the interpreter's functions.
+//! The operations of the machine that compute values, for all *lanes* (rows of the batch) that are active.
+//!
+//! An operation on primitive values, such as numbers and bools, is a loop over the bits of its registers. The
+//! others convert the operands of each lane to [`Value`]s. Both kinds call the interpreter's functions, so
+//! that they give the same results.
+//!
+//! Constants and moves write only the active lanes, because their register may hold the result of another
+//! branch in the others. The remaining operations on primitives are always the first write of their register,
+//! and may overwrite all lanes.
 
 use smallvec::SmallVec;
 
@@ -17,31 +24,45 @@ use crate::expr::{
 };
 
 impl<'a, const LANES: usize> Machine<'a, LANES> {
+    /// Computes an operation, and writes its result to the register `to`. Faults go to `handler`.
     #[inline(always)]
     pub(super) fn assign(&mut self, to: Register, operation: &'a Operation, handler: HandlerId) {
         let active = self.active();
         let get = |register| self.registers.get(register);
         let result = get(to);
+
         match *operation {
             Operation::Null => result.set_present(active, 0),
             Operation::Constant(bits) => {
                 result.set_present(active, u64::MAX);
-                match active == LaneMask::all(result.bits.len()) {
-                    true => result.bits.iter().for_each(|cell| cell.set(bits)),
-                    false => active.for_each(|lane| result.bits[lane].set(bits)),
+                // If all lanes are active, a plain fill is faster than walking the mask.
+                if active == LaneMask::all(result.bits.len()) {
+                    for cell in result.bits {
+                        cell.set(bits);
+                    }
+                } else {
+                    for lane in active {
+                        result.bits[lane].set(bits);
+                    }
                 }
             }
             Operation::Move(from) if from.class == Class::Text => {
-                self.each(to, handler, |registers, lane, _| Ok(registers.take(from, lane)))
+                self.each_lane(to, handler, |registers, lane, _| Ok(registers.take(from, lane)))
             }
             Operation::Move(from) => {
                 let from = get(from);
                 result.set_present(active, from.present.get());
-                active.for_each(|lane| result.bits[lane].set(from.bits[lane].get()));
+                for lane in active {
+                    result.bits[lane].set(from.bits[lane].get());
+                }
             }
-            Operation::ToFloat(of) => {
-                result.combine([get(of); 2], |bits, _| (bits.cast_signed() as f64).to_bits())
+
+            // `combine` takes two operands, so an operation with one passes it twice.
+            Operation::ToFloat(integer) => {
+                result.combine([get(integer); 2], |bits, _| (bits.cast_signed() as f64).to_bits())
             }
+            Operation::InIntegers(integer, ref list) => result
+                .combine([get(integer); 2], |bits, _| list.binary_search(&bits.cast_signed()).is_ok().into()),
             Operation::Integers(op, operands) => self.integers(to, op, operands, handler),
             Operation::Floats(op, operands) => self.floats(to, op, operands),
             Operation::Math(math, x, y) => {
@@ -49,8 +70,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
                 let y = y.map(get);
                 result.present.set(active.0 & x.present.get() & y.unwrap_or(x).present.get());
                 for lane in LaneMask(result.present.get()) {
-                    let [x, y] =
-                        [x.bits[lane].get(), y.map_or(0, |y| y.bits[lane].get())].map(f64::from_bits);
+                    let x = f64::from_bits(x.bits[lane].get());
+                    let y = y.map_or(0.0, |y| f64::from_bits(y.bits[lane].get()));
                     result.bits[lane].set(math.of_floats(x, y).to_bits());
                 }
             }
@@ -58,40 +79,40 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Operation::CompareLeaves { op, ref leaves, is_strict } => {
                 self.compare_leaves(to, op, leaves, is_strict, handler)
             }
-            Operation::InIntegers(of, ref list) => {
-                result.combine([get(of); 2], |bits, _| list.binary_search(&bits.cast_signed()).is_ok().into())
-            }
-            Operation::Leaf { ref node, is_strict } => self.each(to, handler, |_, _, source| {
-                eval(node, &if is_strict { source.strict() } else { source })
+
+            Operation::Leaf { ref node, is_strict } => self.each_lane(to, handler, |_, _, source| {
+                let source = if is_strict { source.strict() } else { source };
+                eval(node, &source)
             }),
-            Operation::Arithmetic(op, [left, right], result) => {
-                self.each(to, handler, |registers, lane, _| {
-                    arithmetic(op, &registers.take(left, lane), &registers.take(right, lane), result)
+            Operation::Arithmetic(op, [left, right], result_type) => {
+                self.each_lane(to, handler, |registers, lane, _| {
+                    arithmetic(op, &registers.take(left, lane), &registers.take(right, lane), result_type)
                 })
             }
-            Operation::In(of, ref list) => self.each(to, handler, |registers, lane, source| {
-                contained(&registers.take(of, lane), list, false, &source)
+            Operation::In(operand, ref list) => self.each_lane(to, handler, |registers, lane, source| {
+                contained(&registers.take(operand, lane), list, false, &source)
             }),
-            Operation::Append(part) => self.each(to, handler, |registers, lane, source| {
+            Operation::Append(part) => self.each_lane(to, handler, |registers, lane, source| {
                 match (registers.take(to, lane), registers.take(part, lane)) {
                     (Value::Str(mut joined), Value::Str(text)) => {
-                        append(joined.to_mut(), &text, &source).map(|()| Value::Str(joined))
+                        append(joined.to_mut(), &text, &source)?;
+                        Ok(Value::Str(joined))
                     }
                     (joined, _) => Ok(joined),
                 }
             }),
-            Operation::Call(ref call) => self.each(to, handler, |registers, lane, source| {
+            Operation::Call(ref call) => self.each_lane(to, handler, |registers, lane, source| {
                 let (function, arguments) = &**call;
                 let mut values: SmallVec<[_; 3]> =
-                    arguments.iter().map(|of| registers.take(*of, lane)).collect();
+                    arguments.iter().map(|argument| registers.take(*argument, lane)).collect();
                 function.call(&mut values, &source)
             }),
         }
     }
 
-    /// Computes the value of each active lane, or raises its fault.
+    /// Calls `compute` for each active lane, and stores the value in `to` or raises the fault.
     #[inline(never)]
-    fn each(
+    fn each_lane(
         &mut self,
         to: Register,
         handler: HandlerId,
@@ -105,26 +126,36 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         }
     }
 
+    /// Checked arithmetic on integers. Unlike that on floats, it skips null and inactive lanes, whose
+    /// arbitrary bits could overflow.
     #[inline(never)]
     fn integers(&mut self, to: Register, op: Operator, [left, right]: [Register; 2], handler: HandlerId) {
-        let [result, left, right] = [to, left, right].map(|of| self.registers.get(of));
-        let mut faults = Vec::new();
+        let result = self.registers.get(to);
+        let left = self.registers.get(left);
+        let right = self.registers.get(right);
         result.present.set(self.active().0 & left.present.get() & right.present.get());
+
+        // Faults are raised after the loop, which keeps the registers borrowed.
+        let mut faults = Vec::new();
         for lane in LaneMask(result.present.get()) {
             match integers(op, left.bits[lane].get().cast_signed(), right.bits[lane].get().cast_signed()) {
                 Ok(number) => result.bits[lane].set(number.cast_unsigned()),
                 Err(fault) => faults.push((lane, fault)),
             }
         }
-        faults.into_iter().for_each(|(lane, fault)| self.raise(lane, fault, handler));
+        for (lane, fault) in faults {
+            self.raise(lane, fault, handler);
+        }
     }
 
     #[inline(never)]
     fn floats(&self, to: Register, op: Operator, operands: [Register; 2]) {
         let result = self.registers.get(to);
-        let operands = operands.map(|of| self.registers.get(of));
+        let operands = operands.map(|operand| self.registers.get(operand));
         let apply = |op, left, right| floats(op, f64::from_bits(left), f64::from_bits(right)).to_bits();
-        // A loop for each operator, which the compiler vectorises.
+
+        // Each operator gets a loop of its own, without a branch in it, so that the compiler can vectorise
+        // it.
         match op {
             Operator::Add => result.combine(operands, |left, right| apply(Operator::Add, left, right)),
             Operator::Subtract => {
@@ -140,6 +171,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         }
     }
 
+    /// Compares two texts or byte strings in place. Each is a column or a constant. If `is_strict`, a column
+    /// whose value is missing raises a fault.
     #[inline(never)]
     fn compare_leaves(
         &mut self,
@@ -149,48 +182,57 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         is_strict: bool,
         handler: HandlerId,
     ) {
+        // The masks of the lanes in which the comparison is not null, and of those in which it is true.
         let mut present = 0;
         let mut truths = 0;
         for lane in self.active() {
             let row = &self.rows[lane];
-            let lacks = |leaf: &Node| matches!(leaf, Node::Column(at) if row.row.lacks(*at));
-            let bytes = |leaf: &'a Node| match leaf {
-                Node::Column(at) => row.row.variable_bytes(*at),
+            let is_missing = |leaf: &Node| matches!(leaf, Node::Column(column) if row.row.lacks(*column));
+            if is_strict && (is_missing(left) || is_missing(right)) {
+                self.raise(lane, Fault::Missing, handler);
+                continue;
+            }
+
+            let bytes_of = |leaf: &'a Node| match leaf {
+                Node::Column(column) => row.row.variable_bytes(*column),
                 Node::Constant(value) => value.as_bytes(),
                 _ => None,
             };
-            if is_strict && (lacks(left) || lacks(right)) {
-                self.raise(lane, Fault::Missing, handler);
-            } else if let Some((left, right)) = bytes(left).zip(bytes(right)) {
-                match order_of_bytes(left, right, &row.source()) {
-                    Ok(order) => {
-                        (present, truths) = (present | 1 << lane, truths | u64::from(op.holds(order)) << lane)
-                    }
-                    Err(fault) => self.raise(lane, fault, handler),
+            let (Some(left), Some(right)) = (bytes_of(left), bytes_of(right)) else { continue };
+            match order_of_bytes(left, right, &row.source()) {
+                Ok(order) => {
+                    present |= 1 << lane;
+                    truths |= u64::from(op.holds(order)) << lane;
                 }
+                Err(fault) => self.raise(lane, fault, handler),
             }
         }
+
         let result = self.registers.get(to);
         result.present.set(present);
-        result.bits.iter().enumerate().for_each(|(lane, cell)| cell.set(truths >> lane & 1));
+        for (lane, cell) in result.bits.iter().enumerate() {
+            cell.set((truths >> lane) & 1);
+        }
     }
 
     #[inline(never)]
     fn compare(&mut self, to: Register, op: Comparison, operands: [Register; 2], handler: HandlerId) {
         let result = self.registers.get(to);
-        let vectors = operands.map(|of| self.registers.get(of));
+        let inputs = operands.map(|operand| self.registers.get(operand));
         let orders = Orders::of(op, true);
-        match operands.map(|of| of.class) {
+
+        match operands.map(|operand| operand.class) {
             [Class::Float, Class::Float] => {
-                result.combine(vectors, |left, right| {
+                result.combine(inputs, |left, right| {
                     orders.has(f64::from_bits(left), f64::from_bits(right)).into()
                 });
-                result.set_present(LaneMask(vectors[0].nans() | vectors[1].nans()), 0);
+                // NaN counts as null, so a comparison with it is null and not false.
+                result.set_present(LaneMask(inputs[0].nans() | inputs[1].nans()), 0);
             }
             [left, right] if left.is_integral() && right.is_integral() => result
-                .combine(vectors, |left, right| orders.has(left.cast_signed(), right.cast_signed()).into()),
-            _ => self.each(to, handler, |registers, lane, source| {
-                let [left, right] = operands.map(|of| registers.scalar(of, lane).into());
+                .combine(inputs, |left, right| orders.has(left.cast_signed(), right.cast_signed()).into()),
+            _ => self.each_lane(to, handler, |registers, lane, source| {
+                let [left, right] = operands.map(|operand| registers.scalar(operand, lane).into());
                 Ok(compared(op, &left, &right, &source)?.map_or(Value::Null, Value::Bool))
             }),
         }
