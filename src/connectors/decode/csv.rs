@@ -1,4 +1,7 @@
-//! CSV records, split by the parser of `map load`.
+//! Reads the fields of a source's CSV records, with the same parser as `map load`.
+//!
+//! The fields that the source reads (the *inputs* of its mapping) are looked up once in the header. For each
+//! record, they are then found by the index of their cell.
 
 use std::collections::HashMap;
 
@@ -11,18 +14,20 @@ use super::{Field, Fields, Input, Mapping, Step};
 /// Finds the inputs of a mapping in the records under one header.
 pub(super) struct CsvReader {
     parser: RecordParser,
+    /// The number of cells in the header.
     cells: usize,
-    /// By the index of the input.
+    /// The position of each input, by the input's index. `None` if the header lacks it.
     positions: Vec<Option<Position>>,
-    /// Whether `map export` wrote the file. Other writers also quote the empty cell of a missing value.
+    /// Whether `map export` wrote the file. Only then is a quoted empty cell an empty text, and not null,
+    /// because other writers also quote the cell of a missing value.
     is_export: bool,
 }
 
 /// The cells of one input.
 enum Position {
-    /// With the steps into the JSON in that cell.
+    /// The index of a cell, and the remaining steps of the input's path, into the JSON in that cell.
     Cell(usize, Vec<Step>),
-    /// Those of the elements of a vector, in order.
+    /// The indices of the cells that hold the elements of a vector, in order.
     Elements(Vec<usize>),
 }
 
@@ -33,8 +38,8 @@ pub(super) struct Cells<'a> {
 }
 
 impl CsvReader {
-    /// For records whose cells have these names. Fails if a required field is not among them, nor in the
-    /// `path` of their file.
+    /// Creates a reader for records whose cells have the names in `header`. Fails if a required field is
+    /// neither among them nor a hive partition (a directory `NAME=VALUE`) in the `path` of their file.
     pub(super) fn new(
         mapping: &Mapping,
         path: Option<&str>,
@@ -42,30 +47,23 @@ impl CsvReader {
         delimiter: u8,
     ) -> Result<Self> {
         let cells: HashMap<&str, usize> = header.iter().map(String::as_str).zip(0..).collect();
-        let elements = |input: &Input| {
-            let len = mapping.kinds(input).find_map(|kind| match kind {
-                Kind::Vector(len) => Some(len),
-                _ => None,
-            })?;
-            // One more than the column has, so that a longer vector is refused and not cut short.
-            let found = (0..=len).map_while(|at| cells.get(format!("{}_{at}", input.name).as_str()).copied());
-            Some(Vec::from_iter(found)).filter(|found| !found.is_empty()).map(Position::Elements)
-        };
         let positions = mapping.resolve("the header", path, |input| {
-            let cell = input
-                .splits()
-                .find_map(|(name, rest)| Some(Position::Cell(*cells.get(name)?, rest.to_vec())));
-            cell.or_else(|| elements(input))
+            single_cell(&cells, input).or_else(|| vector_cells(&cells, mapping, input))
         })?;
-        for input in mapping.inputs().iter().filter(|input| positions[input.index].is_none()) {
-            mapping.check_case(path.unwrap_or_default(), input, header.iter().map(String::as_str))?;
+
+        // An optional field may be absent, but not because the header spells it in another case.
+        for input in mapping.inputs() {
+            if positions[input.index].is_none() {
+                mapping.check_case(path.unwrap_or_default(), input, header.iter().map(String::as_str))?;
+            }
         }
+
         let parser = RecordParser::new(delimiter);
         let is_export = cells.contains_key(VERSION);
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })
     }
 
-    /// For the records after this first one of a file, which also shows the delimiter.
+    /// Creates a reader from the first record of a file, which has the names and also shows the delimiter.
     pub(super) fn from_header(mapping: &Mapping, path: &str, header: &[u8]) -> Result<Self> {
         let records = Records::open(Box::new(header), &Dialect::default()).map_err(|error| {
             error
@@ -81,10 +79,29 @@ impl CsvReader {
     }
 }
 
+/// Finds the cell in which an input's path begins. `cells` has the index of each name in the header.
+fn single_cell(cells: &HashMap<&str, usize>, input: &Input) -> Option<Position> {
+    input.splits().find_map(|(name, rest)| Some(Position::Cell(*cells.get(name)?, rest.to_vec())))
+}
+
+/// Finds the cells `NAME_0`, `NAME_1` and so on, for an input that a vector column reads.
+fn vector_cells(cells: &HashMap<&str, usize>, mapping: &Mapping, input: &Input) -> Option<Position> {
+    let len = mapping.kinds(input).find_map(|kind| match kind {
+        Kind::Vector(len) => Some(len),
+        _ => None,
+    })?;
+
+    // Look for one more element than the column has, so that a longer vector is refused and not cut short.
+    let elements: Vec<usize> =
+        (0..=len).map_while(|at| cells.get(format!("{}_{at}", input.name).as_str()).copied()).collect();
+    if elements.is_empty() { None } else { Some(Position::Elements(elements)) }
+}
+
 impl Fields for Cells<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let Some(Position::Cell(at, rest)) = &self.reader.positions[input.index] else { return Ok(None) };
-        let cell = self.record.cell(*at);
+        let Some(Position::Cell(index, rest)) = &self.reader.positions[input.index] else { return Ok(None) };
+
+        let cell = self.record.cell(*index);
         let is_null = cell.text.is_empty() && !(cell.is_quoted && self.reader.is_export);
         let field = if is_null { Field::Scalar(Scalar::Null) } else { Field::Text(cell.text.into()) };
         field.follow(rest)
@@ -92,6 +109,6 @@ impl Fields for Cells<'_> {
 
     fn elements(&self, input: &Input) -> Option<Vec<&str>> {
         let Some(Position::Elements(cells)) = &self.reader.positions[input.index] else { return None };
-        Some(cells.iter().map(|at| self.record.cell(*at).text).collect())
+        Some(cells.iter().map(|index| self.record.cell(*index).text).collect())
     }
 }

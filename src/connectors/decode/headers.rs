@@ -1,4 +1,5 @@
-//! The headers of a Kafka record, or the user properties of an MQTT message.
+//! The headers of a Kafka record, or the user properties of an MQTT message. A source's expressions read them
+//! as `@headers.NAME`.
 
 use std::iter;
 
@@ -11,11 +12,13 @@ use super::{Field, Fields, Input};
 /// The length that stands for a null value.
 const NULL: u32 = u32::MAX;
 
-/// Names and values in one buffer, each after its length in 4 bytes: a record costs no allocation per header.
+/// Names and values alternate in one buffer, so that a record costs no allocation per header. Each is
+/// preceded by its length in 4 little-endian bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Headers(pub(crate) Vec<u8>);
 
 impl Headers {
+    /// Appends a header. A `value` of `None` is null.
     pub(crate) fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
         if self.0.is_empty() {
             self.0.reserve(128);
@@ -38,11 +41,17 @@ impl Headers {
     /// Each name with its value.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut rest = &self.0[..];
-        iter::from_fn(move || Some((take(&mut rest)??, take(&mut rest)?)))
+        iter::from_fn(move || {
+            // A name is never null.
+            let name = take_part(&mut rest)??;
+            let value = take_part(&mut rest)?;
+            Some((name, value))
+        })
     }
 }
 
-fn take<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+/// Takes a name or a value from the front of `rest`. Returns `None` at the end, and `Some(None)` for a null.
+fn take_part<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     match u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?) {
         NULL => Some(None),
         len => rest.split_off(..len as usize).map(Some),
@@ -51,6 +60,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 
 impl Fields for Headers {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
+        // The path `a.b` is the header of that name, or else the member `b` of the JSON in the header `a`.
         match input.splits().find_map(|(name, rest)| Some((self.last(name)?, rest))) {
             Some((value, rest)) => Field::Scalar(value.map_or(Scalar::Null, Scalar::Bytes)).follow(rest),
             None => Ok(None),

@@ -1,13 +1,20 @@
-//! From a record to its row. Values convert as in `map load`, and also between types wherever nothing is
-//! lost.
+//! Decodes the records that a source connector reads into writes to its map.
+//!
+//! The readers of files, Kafka and MQTT pass the bytes of each record to [`Decoder::writes`]. A [`Reader`]
+//! for the source's encoding parses them, and finds the fields that the source needs. The source's
+//! [`Mapping`], which is the same for all encodings, then builds the write. A record that fails becomes a
+//! *dead letter*: the source sets it aside and goes on. Its error may quote its values, so it belongs only in
+//! that dead letter, and never in a log.
+//!
+//! # From fields to a row
 //!
 //! The source's `where` comes first. Then the key and each column read the field of their own name, unless
-//! `columns` gives them an [expression](embergrid_definitions::expr::RecordExpr). A key without a name is called
-//! `key` there. Other fields are ignored, and so are those of generated columns, so a source can read the
-//! output of a sink.
+//! `columns` gives them an [expression](embergrid_definitions::expr::RecordExpr). A key without a name is
+//! called `key` there. Other fields are ignored, and so are those of generated columns, so a source can read
+//! the output of a sink. Values convert as in `map load`, and also between types wherever nothing is lost.
 //!
-//! - A **put** needs the key, every column that cannot be null, and every input of a model, be it as an
-//!   explicit null.
+//! - A **put** needs the key, every column that cannot be null, and every input of a model, even if only as
+//!   an explicit null.
 //! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
 //! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where`
 //!   reads their fields.
@@ -17,17 +24,20 @@
 //!   object, that object gives the key and the affinity; a binary `@key` is refused then, unless keys are of
 //!   type `bytes`.
 //!
-//! | encoding | record |
-//! |---|---|
-//! | `json` | One object, after an optional 5-byte prefix of a schema registry. The members of a null object are null. |
-//! | `csv` | One record. An empty cell is null, and a vector is a JSON array or the cells `v_0`, `v_1` and so on. A file's header shows the delimiter (`,`, `;`, `\|` or tab); with `header` it is a comma. |
-//! | `text` | A line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV. |
-//! | `protobuf` | A message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. An unset field has its default if it declares one, or has no presence. |
+//! # Encodings
+//!
+//! - `json`: one object, after an optional 5-byte prefix of a schema registry. The members of a null object
+//!   are null.
+//! - `csv`: one record. An empty cell is null, and a vector is a JSON array or the cells `v_0`, `v_1` and so
+//!   on. A file's header shows the delimiter (`,`, `;`, `|` or tab); with the source's `header` it is a
+//!   comma.
+//! - `text`: a line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV.
+//! - `protobuf`: a message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a
+//!   `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. An unset field has its
+//!   default if it declares one, or has no presence.
 //!
 //! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty
 //! repeated field are null in a put, and leave their column alone in an update.
-//!
-//! The error for a record may quote its values, so it belongs only in the record's dead letter.
 
 mod changes;
 mod csv;
@@ -66,15 +76,16 @@ use crate::{
     source::{Decoded, Item},
 };
 
-/// Decodes the records of the encodings `json`, `csv`, `text` and `protobuf`, and takes those of `avro` as
-/// trees.
+/// The decoder for the records of one source. It parses `json`, `csv`, `text` and `protobuf` itself. Records
+/// in `avro` are parsed by the caller, and passed to [`Decoder::tree_writes`].
 pub(crate) struct Decoder {
     mapping: Mapping,
     reader: Reader,
-    /// Present if the source has that `envelope`.
+    /// Present if the records are Debezium's change events: `envelope = "debezium"`.
     debezium: Option<Debezium>,
 }
 
+/// The parser for a source's encoding.
 enum Reader {
     /// No field is read from the record's bytes.
     Opaque,
@@ -92,6 +103,9 @@ impl Decoder {
     /// file.
     pub(crate) fn new(source: &SourceDefinition) -> Result<Self> {
         let spec = &source.entry.spec;
+
+        // Avro and change events arrive as trees of values, so there are no bytes that a plain map could
+        // store.
         let needs_columns = spec.envelope.is_some() || spec.encoding == Some(Encoding::Avro);
         let mapping = if needs_columns {
             source.mapping()?
@@ -99,17 +113,23 @@ impl Decoder {
             Mapping::of_any_map(spec, &source.map, &source.watch)?
         };
         let debezium = spec.envelope.map(|Envelope::Debezium| Debezium::new(source));
-        let reader = Reader::new(source, &mapping)?;
-        let is_opaque =
-            mapping.is_plain() && mapping.inputs().is_empty() && !matches!(reader, Reader::CsvFile(_));
-        Ok(Decoder { reader: if is_opaque { Reader::Opaque } else { reader }, mapping, debezium })
+
+        // A plain map that reads no field needs no parser, except to tell the header of a CSV file from a
+        // record.
+        let mut reader = Reader::new(source, &mapping)?;
+        if mapping.is_plain() && mapping.inputs().is_empty() && !matches!(reader, Reader::CsvFile(_)) {
+            reader = Reader::Opaque;
+        }
+
+        Ok(Decoder { reader, mapping, debezium })
     }
 
     pub(crate) fn mapping(&self) -> &Mapping {
         &self.mapping
     }
 
-    /// Whether the first record of each file is a header: `csv` without `header`.
+    /// Whether the first record of each file is a header, which is the case for `csv` if the source has no
+    /// `header`.
     pub(crate) fn needs_header(&self) -> bool {
         matches!(self.reader, Reader::CsvFile(_))
     }
@@ -118,16 +138,18 @@ impl Decoder {
     /// nor in the path.
     pub(crate) fn read_header(&mut self, path: &str, record: &[u8]) -> Result<()> {
         if let Reader::CsvFile(reader) = &mut self.reader {
+            // If this header is refused, that of the previous file must not stay in effect.
             *reader = None;
             *reader = Some(Box::new(CsvReader::from_header(&self.mapping, path, record)?));
         }
         Ok(())
     }
 
-    /// Decodes one row, without its line break; none if `where` drops it. A record of `csv` may have line
-    /// breaks within quotes.
+    /// Decodes a record that is a row, and not a change event. `None` if `where` drops it. The record comes
+    /// without its final line break, but one in `csv` may have line breaks within quotes.
     fn decode(&mut self, metadata: &Metadata<'_>, record: &[u8]) -> Result<Option<Decoded>> {
         check_size(record)?;
+
         let write = |fields: &dyn Fields| self.mapping.write_record(metadata, fields, record);
         match &mut self.reader {
             Reader::Opaque => write(&NoFields),
@@ -149,8 +171,9 @@ impl Decoder {
         }
     }
 
-    /// Fails if Protobuf's message indexes, which came apart from their record, are not those of the source's
-    /// `message`.
+    /// Fails if Protobuf's message indexes, which identify a type within its `.proto` file, are not those of
+    /// the source's `message`. This is for indexes that come in a Kafka header, and not in the record's
+    /// prefix.
     #[cfg(any(test, feature = "kafka"))]
     pub(crate) fn check_message_indexes(&self, indexes: &[u8]) -> Result<()> {
         match &self.reader {
@@ -170,6 +193,7 @@ impl Reader {
         let spec = &source.entry.spec;
         let missing =
             |encoding: &str, keys: &str| Error::invalid(format!("the encoding `{encoding}` needs {keys}"));
+
         Ok(match spec.encoding.unwrap_or_default() {
             Encoding::Json => Reader::Json(JsonReader::new(mapping)),
             Encoding::Csv => match &spec.header {

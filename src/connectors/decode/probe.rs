@@ -1,5 +1,5 @@
-//! The way into the decoders for `tests/fuzz`. Files, Kafka and PostgreSQL add their methods in their own
-//! `probe.rs`.
+//! The public entry point through which the fuzz tests in `tests/fuzz` reach the decoders, which are private
+//! to this crate. Files, Kafka and PostgreSQL add their methods in their own `probe.rs`.
 
 use embergrid_base::row::Schema;
 use embergrid_core::partition::RecordOp;
@@ -41,9 +41,11 @@ impl Probe {
         Decoder { mapping, reader, debezium: None }.decode(&Self::METADATA, record).and_then(Self::parts)
     }
 
+    /// The key and the operation of a decoded record. A dropped record is an error here.
     pub(crate) fn parts(decoded: Option<Decoded>) -> Result<(Key, RecordOp)> {
-        decoded
-            .map(|Decoded { key, op, .. }| (key, op))
-            .ok_or_else(|| Error::invalid("`where` drops the record"))
+        match decoded {
+            Some(Decoded { key, op, .. }) => Ok((key, op)),
+            None => Err(Error::invalid("`where` drops the record")),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Definitions of sources for unit tests and fuzzing.
+//! Builds the definition of a source without a cluster, for unit tests and fuzzing.
 
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ impl SourceDefinition {
     /// A source of the map `m`. `map` and `source` are the bodies of their TOML tables; `source` has neither
     /// `map` nor `connection`, and the catalog does not check it. Panics if either is invalid.
     pub(crate) fn from_toml(map: &str, source: &str) -> Self {
+        // Apply the map to the catalog of a new one-node cluster, so that it is checked and compiled as
+        // usual.
         let mut catalog = Catalog::default();
         let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
         catalog.apply(&Command::Found(Founding::alone(5, 1, node))).expect("a new cluster");
@@ -24,6 +26,8 @@ impl SourceDefinition {
         let changes = ChangeSet::parse(&[document], None).expect("a map in TOML");
         let catalog = admit(&catalog, &Command::Apply(changes)).expect("a valid map");
         let map = catalog.map("m").expect("the applied map");
+
+        // The source bypasses the catalog, so that it needs no real connection.
         let spec: SourceSpec = read_toml("source.toml", &format!("connection = 'c'\nmap = 'm'\n{source}"))
             .expect("a source in TOML");
         let connector = Connector {
@@ -46,6 +50,7 @@ impl SourceDefinition {
             finished: Arc::default(),
             generations: Vec::new(),
         };
+
         let connection = FilesConnection { directory: "/".into(), shared: true, ..Default::default() };
         SourceDefinition {
             entry: Arc::new(entry),

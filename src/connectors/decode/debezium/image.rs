@@ -1,4 +1,8 @@
-//! A row image: the fields of a row before or after a change.
+//! A row image: the fields of a row before or after a change that Debezium reports.
+//!
+//! An [`Image`] presents the row to the source's mapping, and handles the values that Debezium writes in its
+//! own way: the placeholder for an unchanged value, infinite times, and decimals in base64. It also supplies
+//! the fields of the event around the row, such as `__op`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use embergrid_base::row::{Kind, Scalar, special_float};
@@ -20,6 +24,7 @@ const ENCODED_UNAVAILABLE: [&str; 4] = [
     r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
 ];
 
+/// One row of a change event.
 pub(super) struct Image<'a> {
     pub(super) row: Row<'a>,
     event: &'a Event<'a>,
@@ -40,18 +45,25 @@ impl<'a> Image<'a> {
         input.splits().find_map(|(name, _)| self.row.datum.member(name))
     }
 
-    /// Whether a field is in the table's primary key. If the record's key does not name that, the map's key
-    /// stands for it.
+    /// Whether a field is in the table's primary key, which Debezium writes as the record's key.
     pub(super) fn is_primary(&self, metadata: &Metadata<'_>, input: &Input) -> bool {
-        match metadata.has_key_fields() {
-            true => matches!(metadata.in_key(input), Ok(Some(_))),
-            false => self.row.mapping.id_inputs().any(|id| id.name == input.name),
+        if metadata.has_key_fields() {
+            matches!(metadata.in_key(input), Ok(Some(_)))
+        } else {
+            // The record has no key that names its fields, as in a file. Assume that the table has the map's
+            // key.
+            self.row.mapping.id_inputs().any(|id| id.name == input.name)
         }
     }
 
     /// Whether a field is in a column of the table, but outside its primary key.
     pub(super) fn is_outside_key(&self, metadata: &Metadata<'_>, input: &Input) -> bool {
         self.column(input).is_some() && !is_added(&input.name) && !self.is_primary(metadata, input)
+    }
+
+    /// Whether an expression or a column takes this input as a number.
+    fn is_read_as_number(&self, input: &Input) -> bool {
+        input.is_number || self.row.mapping.kinds(input).any(is_number)
     }
 }
 
@@ -62,30 +74,52 @@ pub(super) fn is_added(name: &str) -> bool {
 
 impl Fields for Image<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let goes_to = |is_kind: fn(Kind) -> bool| self.row.mapping.kinds(input).any(is_kind);
-        match self.column(input) {
-            None => self.event.added_field(&input.name).map(Datum::field).transpose(),
-            Some(value) if is_unavailable(value) => Ok(Some(Field::Unchanged)),
-            Some(Datum::Untyped(text)) if let Some(time) = infinite_time(text) && goes_to(|kind| kind == Kind::Timestamp) => {
-                Ok(Some(Field::Scalar(Scalar::Timestamp(time))))
-            }
-            Some(value) if input.path.len() == 1 && may_be_decimal(value) && (input.is_number || goes_to(is_number)) => {
-                Err(Error::invalid(format!("the field `{}` may be a decimal in base64, and the record has no schema", input.name))
-                    .hint(format!(
-                        "set Debezium's `decimal.handling.mode=double`, or `value.converter.schemas.enable=true`; if that mode is `string`, read `CAST({} AS DOUBLE)` in its place",
-                        input.name
-                    )))
-            }
-            Some(_) => self.row.get(input),
+        let Some(value) = self.column(input) else {
+            // The row has no such column, but the name may be that of a field of the event, such as
+            // `__table`.
+            return self.event.added_field(&input.name).map(Datum::field).transpose();
+        };
+
+        if is_unavailable(value) {
+            return Ok(Some(Field::Unchanged));
         }
+
+        // Without a schema, only the type of the map's column says that the string `infinity` is a time.
+        if let Datum::Untyped(text) = value
+            && let Some(time) = infinite_time(text)
+            && self.row.mapping.kinds(input).any(|kind| kind == Kind::Timestamp)
+        {
+            return Ok(Some(Field::Scalar(Scalar::Timestamp(time))));
+        }
+
+        // Nor does anything say whether a string has the digits of a number or its bytes in base64. Refuse it
+        // instead of storing a wrong number.
+        if input.path.len() == 1 && may_be_decimal(value) && self.is_read_as_number(input) {
+            return Err(ambiguous_decimal(input));
+        }
+
+        self.row.get(input)
     }
+}
+
+fn ambiguous_decimal(input: &Input) -> Error {
+    let message =
+        format!("the field `{}` may be a decimal in base64, and the record has no schema", input.name);
+    let hint = format!(
+        "set Debezium's `decimal.handling.mode=double`, or `value.converter.schemas.enable=true`; \
+         if that mode is `string`, read `CAST({} AS DOUBLE)` in its place",
+        input.name
+    );
+    Error::invalid(message).hint(hint)
 }
 
 fn is_number(kind: Kind) -> bool {
     matches!(kind, Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64 | Kind::Vector(_))
 }
 
-/// Whether a value is the placeholder. In an array of integers, that is one element for each of its bytes.
+/// Whether a value is the placeholder for an unchanged one. Debezium fits the placeholder to the column's
+/// type, so an array has it as its only element, an array of integers has one element for each of its bytes,
+/// and a map has it as a key.
 fn is_unavailable(value: &Datum<'_>) -> bool {
     match value {
         Datum::Str(text) | Datum::Untyped(text) => {
@@ -100,14 +134,15 @@ fn is_unavailable(value: &Datum<'_>) -> bool {
     }
 }
 
-/// Whether a value without a schema may be a decimal in Debezium's default mode. Even `"1234"` may: it is
-/// -26588.24 at scale 2.
+/// Whether a value without a schema may be a decimal in Debezium's default mode, which writes its bytes in
+/// base64. Even `"1234"` may: it is -26588.24 at scale 2.
 fn may_be_decimal(value: &Datum<'_>) -> bool {
     match value {
         Datum::Untyped(text) => {
             !text.is_empty() && special_float(text).is_none() && STANDARD.decode(text.as_bytes()).is_ok()
         }
         Datum::Array(items) => items.iter().any(may_be_decimal),
-        _ => value.member("scale").and(value.member("value")).is_some_and(may_be_decimal),
+        // A decimal without a fixed scale is a record of `scale` and `value`.
+        _ => value.member("scale").is_some() && value.member("value").is_some_and(may_be_decimal),
     }
 }

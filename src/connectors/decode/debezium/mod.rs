@@ -1,4 +1,13 @@
-//! Debezium's change events, as they are or flattened by its transformation `ExtractNewRecordState`.
+//! Turns Debezium's change events into writes, for a source with `envelope = "debezium"`.
+//!
+//! Debezium reads the log of a database, and writes an event for each changed row. An event is either an
+//! envelope with the operation (`op`) and the rows `before` and `after`, or is flattened to a single row by
+//! Debezium's transformation `ExtractNewRecordState`. This module works out which insert, update or delete an
+//! event stands for, and how much of the old row it discloses. The source's [`Mapping`] then decides the
+//! effect on the map.
+//!
+//! The functions at the end serve a source without `envelope` that meets such an event, and tell the user
+//! about the setting.
 //!
 //! | module | subject |
 //! |---|---|
@@ -24,7 +33,7 @@ use self::{
     image::Image,
 };
 use super::{Change, Field, Mapping, Metadata, Old, Writes, tree::Datum};
-use crate::definition::SourceDefinition;
+use crate::{definition::SourceDefinition, source::Decoded};
 
 /// The field by which a flattened record says that its row was deleted.
 pub(super) const DELETED: &str = "__deleted";
@@ -33,7 +42,7 @@ const ENVELOPE_HINT: &str =
 
 /// Turns the change events of one source into writes.
 pub(super) struct Debezium {
-    /// Whether the source puts rows, and does not only set columns.
+    /// Whether the source puts whole rows, as opposed to setting columns of stored ones.
     owns_rows: bool,
 }
 
@@ -50,10 +59,12 @@ impl Debezium {
         value: &Datum<'_>,
     ) -> Result<Writes> {
         let event = Event::of(metadata, value)?;
-        let [before, after] =
-            [event.before, event.after].map(|row| row.map(|row| Image::new(mapping, &event, row)));
-        let change = |change: Change<'_>| mapping.change(metadata, change);
+        let before = event.before.map(|row| Image::new(mapping, &event, row));
+        let after = event.after.map(|row| Image::new(mapping, &event, row));
+
+        let writes_for = |change: Change<'_>| mapping.change(metadata, change);
         let mut writes = match (event.op, &before, &after) {
+            // A truncation names no rows, so the map cannot follow it.
             (Op::Truncate, ..) if mapping.deletes == DeleteEffect::RemovesRow => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
                     .hint("remove the earlier rows from the map; at the origin, prefer DELETE to TRUNCATE"));
@@ -63,47 +74,68 @@ impl Debezium {
                 Writes::NONE
             }
             (Op::Message, ..) => Writes::NONE,
-            // A file has the tombstone after a delete as a line without its key.
+
+            // In a file, the tombstone that follows a delete is a line `null`, without the key.
             (Op::Tombstone, ..) if metadata.key.is_none() => Writes::NONE,
-            (Op::Delete, Some(image), _) => change(Change::Delete(Deleted::new(metadata, image).old())),
-            (Op::Delete | Op::Tombstone, ..) => with_delete_hint(change(Change::Delete(Old::Unknown))),
+            (Op::Delete, Some(image), _) => writes_for(Change::Delete(Deleted::new(metadata, image).old())),
+            (Op::Delete | Op::Tombstone, ..) => with_delete_hint(writes_for(Change::Delete(Old::Unknown))),
+
+            // All other operations need the new row.
             (_, _, None) => {
                 return Err(Error::invalid("the change has no row in `after`")
                     .hint("for MongoDB, add Debezium's transformation `ExtractNewDocumentState`"));
             }
-            (Op::Insert, _, Some(new)) => change(Change::Insert(new)),
+            (Op::Insert, _, Some(new)) => writes_for(Change::Insert(new)),
             (Op::Read, _, Some(new)) => mapping.snapshot_row(metadata, new),
+            // A `before` with fewer columns than `after` is not the whole old row.
             (Op::Update, Some(old), Some(new)) if old.width() >= new.width() => {
-                change(Change::Update { old: Old::Row(old), new })
+                writes_for(Change::Update { old: Old::Row(old), new })
             }
             (Op::Update, _, Some(new)) => update_without_before(mapping, metadata, new),
-            // The row had another primary key, so it is no new event.
-            (Op::NewKey, _, Some(new)) => change(Change::Update { old: Old::Unknown, new }),
+            // The row has existed under another primary key, so an event map must not count it as a new
+            // event.
+            (Op::NewKey, _, Some(new)) => writes_for(Change::Update { old: Old::Unknown, new }),
+
             (Op::Upsert, ..) if self.owns_rows && mapping.events_outlive_rows => {
-                return Err(Error::invalid("the record has no `__op`, so an update of an expired row would count as a new event")
-                    .hint("set `add.fields=op` in Debezium's transformation; a table with only inserts needs no `envelope`"));
+                return Err(Error::invalid(
+                    "the record has no `__op`, so an update of an expired row would count as a new event",
+                )
+                .hint(
+                    "set `add.fields=op` in Debezium's transformation; \
+                     a table with only inserts needs no `envelope`",
+                ));
             }
-            (Op::Upsert, _, Some(new)) => match change(Change::Insert(new)) {
-                // An earlier version of the row may have passed `where`.
-                Writes { write: Some(Ok(None)), .. } => change(Change::Update { old: Old::Unknown, new }),
+            (Op::Upsert, _, Some(new)) => match writes_for(Change::Insert(new)) {
+                // `where` drops the row, but an earlier version of it may have passed, and be in the map.
+                Writes { write: Some(Ok(None)), .. } => writes_for(Change::Update { old: Old::Unknown, new }),
                 writes => writes,
             },
         };
 
-        let removal = writes.removal.as_mut().and_then(|removal| removal.as_mut().ok());
-        let written = writes.write.as_mut().and_then(|write| write.as_mut().ok()?.as_mut());
-        for decoded in removal.into_iter().chain(written) {
-            decoded.position = event.position();
-            decoded.changed_at = event.time().or(decoded.changed_at);
+        if let Some(Ok(removal)) = &mut writes.removal {
+            add_position_and_time(removal, &event);
+        }
+        if let Some(Ok(Some(written))) = &mut writes.write {
+            add_position_and_time(written, &event);
         }
         Ok(writes)
     }
 }
 
-/// Debezium reports a new primary key as a delete and an insert, so only other columns can move the row
-/// unnoticed.
+/// Gives a write the position and the time of its change in the upstream database. By the position, a
+/// partition recognizes a change that Debezium delivers again.
+fn add_position_and_time(decoded: &mut Decoded, event: &Event<'_>) {
+    decoded.position = event.position();
+    decoded.changed_at = event.time().or(decoded.changed_at);
+}
+
+/// The writes for an update that does not disclose the old row.
 fn update_without_before(mapping: &Mapping, metadata: &Metadata<'_>, new: &Image<'_>) -> Writes {
     let mut writes = mapping.change(metadata, Change::Update { old: Old::Unknown, new });
+
+    // If the update has changed the map's key or affinity, the old row stays behind in the map, and the
+    // source should warn. Debezium reports a new primary key as a delete and an insert, so that can happen
+    // only with columns outside the primary key.
     if let Some(Ok(Some(written))) = &mut writes.write
         && let RecordOp::Replace(replacement) = &mut written.op
     {
@@ -112,18 +144,21 @@ fn update_without_before(mapping: &Mapping, metadata: &Metadata<'_>, new: &Image
     writes
 }
 
+/// Adds the remedy to a removal that has failed because the delete has nothing but the record's key.
 fn with_delete_hint(writes: Writes) -> Writes {
-    let hint = "the delete has only the record's key: add the map's key and affinity to Debezium's `message.key.columns`, or flatten with `delete.tombstone.handling.mode=rewrite`";
+    let hint = "the delete has only the record's key: add the map's key and affinity to Debezium's \
+                `message.key.columns`, or flatten with `delete.tombstone.handling.mode=rewrite`";
     Writes { removal: writes.removal.map(|removal| removal.map_err(|error| error.hint(hint))), ..writes }
 }
 
-/// For a source without `envelope`: adds that remedy to the error for a record, if the record is a change
-/// event.
+/// For a source without `envelope`: if the refused record `value` is a change event, adds the hint to set
+/// that option.
 pub(super) fn explain(error: Error, value: &Datum<'_>) -> Error {
     if event::is_envelope(value) { error.hint(ENVELOPE_HINT) } else { error }
 }
 
-/// Whether a source without `envelope` would put a flattened delete, with its dummy values, as a row.
+/// Whether a source without `envelope` would put a flattened delete, with its dummy values, as a row. One
+/// that reads `__deleted` or `__op` is assumed to handle deletes itself.
 pub(super) fn overlooks_deletes(mapping: &Mapping) -> bool {
     !mapping.is_plain()
         && !mapping.inputs().iter().any(|input| matches!(input.name.as_str(), DELETED | "__op"))
@@ -138,6 +173,7 @@ pub(super) fn refuse_delete(deleted: &Field<'_>) -> Result<()> {
     }
 }
 
+/// Whether a flag is set, either as a boolean or as the string `"true"`.
 fn is_true(field: &Field<'_>) -> bool {
     matches!(field.as_scalar(), Some(Scalar::Bool(true) | Scalar::Str("true")))
 }

@@ -1,4 +1,8 @@
-//! Protocol Buffers, decoded by a descriptor set.
+//! Reads the fields of Protocol Buffers messages, for a source with `encoding = "protobuf"`.
+//!
+//! The message type is known only at run time. The source names a descriptor set (the compiled `.proto`
+//! files) and one `message` in it. Each path that the source reads (an *input* of its mapping) is resolved
+//! against that type once, and then followed in each decoded message.
 
 mod path;
 mod value;
@@ -20,9 +24,9 @@ const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// Finds the inputs of a mapping in messages of one type.
 pub(super) struct ProtobufReader {
     descriptor: MessageDescriptor,
-    /// The fields that lead to each input, by the input's index.
+    /// The resolved path of each input, by the input's index. `None` if the type has no such field.
     paths: Vec<Option<Path>>,
-    /// The value of a field that has presence and is not set.
+    /// The value of a field that has presence and is not set: null in a put, and absent in an update.
     unset: Option<Field<'static>>,
 }
 
@@ -44,6 +48,7 @@ impl ProtobufReader {
         Ok(ProtobufReader { descriptor, paths, unset: mapping.unset() })
     }
 
+    /// Decodes one record.
     pub(super) fn read(&self, record: &[u8]) -> Result<Message<'_>> {
         if record.len() > MAX_MESSAGE_BYTES {
             return Err(Error::invalid(format!(
@@ -51,15 +56,16 @@ impl ProtobufReader {
                 record.len()
             )));
         }
-        let message =
-            DynamicMessage::decode(self.descriptor.clone(), self.payload(record)?).map_err(|error| {
-                Error::invalid(format!("the record is not a `{}`: {error}", self.descriptor.full_name()))
-            })?;
+
+        let payload = self.payload(record)?;
+        let message = DynamicMessage::decode(self.descriptor.clone(), payload).map_err(|error| {
+            Error::invalid(format!("the record is not a `{}`: {error}", self.descriptor.full_name()))
+        })?;
         Ok(Message { reader: self, message })
     }
 
-    /// Strips Confluent's prefix: a zero, which no message begins with, the schema id, and the message
-    /// indexes.
+    /// Strips the prefix of Confluent's schema registry, if the record has it: a zero byte, with which no
+    /// message begins, a 4-byte schema id, and the message indexes.
     fn payload<'r>(&self, record: &'r [u8]) -> Result<&'r [u8]> {
         match record {
             [0, _, _, _, _, rest @ ..] => self.skip_indexes(rest),
@@ -67,17 +73,23 @@ impl ProtobufReader {
         }
     }
 
-    /// Skips the indexes that locate a message's type in its file, and fails if they are those of another
-    /// type. Their count and the indexes are zigzag varints, and a count of 0 stands for `[0]`.
+    /// Skips Confluent's message indexes, and fails if they are those of another type than the source's.
+    ///
+    /// The indexes locate a type in its `.proto` file: `[1, 0]` is the first type that is nested in the
+    /// file's second one. They are written as zigzag varints, after their count. A count of 0 is short for
+    /// `[0]`.
     pub(super) fn skip_indexes<'r>(&self, bytes: &'r [u8]) -> Result<&'r [u8]> {
+        // A descriptor's path alternates between field numbers and indexes.
+        let mut expected =
+            self.descriptor.path().iter().skip(1).step_by(2).map(|index| u64::from(index.unsigned_abs()));
+
+        // This consumes one varint. Zigzag encoding doubles a number that is not negative.
         let mut rest = bytes;
         let mut next_is = |number: u64| decode_varint(&mut rest).is_ok_and(|zigzag| zigzag == number << 1);
-        // A descriptor's path alternates between field numbers and indexes.
-        let mut indexes =
-            self.descriptor.path().iter().skip(1).step_by(2).map(|index| u64::from(index.unsigned_abs()));
+
         let is_expected = match bytes.first() {
-            Some(0) => next_is(0) && indexes.eq([0]),
-            _ => next_is(indexes.len() as u64) && indexes.all(next_is),
+            Some(0) => next_is(0) && expected.eq([0]),
+            _ => next_is(expected.len() as u64) && expected.all(next_is),
         };
         if !is_expected {
             return Err(Error::invalid(format!(
@@ -90,13 +102,15 @@ impl ProtobufReader {
     }
 }
 
+/// Parses a descriptor set.
 fn pool(descriptor_set: &[u8]) -> Result<DescriptorPool> {
     let invalid = |error: &dyn Display| {
         Error::invalid(format!("`descriptor` is not a valid descriptor set: {error}"))
             .hint("write it with `protoc --include_imports -o FILE`")
     };
+
+    // `DescriptorPool` panics at any other syntax, such as that of editions, so check the files first.
     let files = FileDescriptorSet::decode(descriptor_set).map_err(|error| invalid(&error))?.file;
-    // The library panics at any other syntax, such as that of editions.
     if let Some(file) =
         files.iter().find(|file| !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")))
     {
@@ -105,13 +119,18 @@ fn pool(descriptor_set: &[u8]) -> Result<DescriptorPool> {
         return Err(Error::invalid(format!("`descriptor`: the file `{name}` has the syntax `{syntax}`"))
             .hint("describe the message in `proto2` or `proto3`"));
     }
+
     DescriptorPool::decode(descriptor_set).map_err(|error| invalid(&error))
 }
 
+/// The error for a message that the descriptor set lacks. It suggests one that has this name within a
+/// package, or else a similar name.
 fn no_message(pool: &DescriptorPool, name: &str) -> Error {
     let messages: Vec<_> = pool.all_messages().collect();
     let namesake = messages.iter().find(|message| message.name() == name).map(MessageDescriptor::full_name);
-    let hint = match namesake.or_else(|| nearest(name, messages.iter().map(MessageDescriptor::full_name))) {
+    let suggestion = namesake.or_else(|| nearest(name, messages.iter().map(MessageDescriptor::full_name)));
+
+    let hint = match suggestion {
         Some(near) => format!("did you mean `{near}`?"),
         None => "write its full name, with the package".to_owned(),
     };
@@ -127,8 +146,11 @@ impl Message<'_> {
 impl Fields for Message<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
         let Some(path) = &self.reader.paths[input.index] else { return Ok(None) };
-        // An update leaves the column of an unset field alone, whatever its default is.
+
+        // `unset` is `None` in an update, which leaves the column of an unset field alone, whatever its
+        // default is.
         let takes_defaults = self.reader.unset.is_some();
-        Ok(path.read(&self.message, takes_defaults)?.or_else(|| self.reader.unset.clone()))
+        let field = path.read(&self.message, takes_defaults)?;
+        Ok(field.or_else(|| self.reader.unset.clone()))
     }
 }

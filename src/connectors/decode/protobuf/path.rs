@@ -1,4 +1,7 @@
-//! Paths through messages, repeated fields and maps.
+//! Follows a source's paths, such as `items[1].sku`, through Protobuf messages, repeated fields and maps.
+//!
+//! A path is resolved against the message type once, into a [`Hop`] for each field on the way. So a wrong
+//! name is found when the source is defined, and reading a record needs no search by name.
 
 use std::borrow::Cow;
 
@@ -11,11 +14,12 @@ use crate::decode::{Field, Step};
 /// A path that is resolved against a message type.
 pub(super) struct Path {
     hops: Vec<Hop>,
-    /// The steps into a string or a `Struct`, which only a record can resolve.
+    /// The remaining steps, which lead into the JSON of a string, of bytes or of a `Struct`. The type says
+    /// nothing about that, so they are resolved in each record.
     rest: Vec<Step>,
 }
 
-/// A field, or one of its values.
+/// The move from a message to one of its fields, or to one element or entry of that field.
 struct Hop {
     field: FieldDescriptor,
     pick: Pick,
@@ -23,14 +27,17 @@ struct Hop {
     kind: Kind,
 }
 
+/// The part of a field that a hop leads to.
 enum Pick {
     Whole,
+    /// An element of a repeated field, counted from 0.
     Index(usize),
+    /// The value under a key of a map.
     Entry(MapKey),
 }
 
 impl Path {
-    /// `None` if no message of the type can have a value there.
+    /// Resolves `steps` against the type `root`. `None` if no message of that type can have a value there.
     pub(super) fn resolve(root: &MessageDescriptor, mut steps: &[Step]) -> Option<Self> {
         let mut hops = Vec::new();
         let mut message = root.clone();
@@ -38,9 +45,13 @@ impl Path {
             let hop = Hop::resolve(&message, &mut steps)?;
             let kind = hop.kind.clone();
             hops.push(hop);
+            if steps.is_empty() {
+                break;
+            }
+
             match kind {
-                _ if steps.is_empty() => break,
                 Kind::Message(inner) if !is_json(&inner) => message = inner,
+                // These may hold JSON, into which the remaining steps lead.
                 Kind::Message(_) | Kind::String | Kind::Bytes => break,
                 _ => return None,
             }
@@ -48,7 +59,8 @@ impl Path {
         Some(Path { hops, rest: steps.to_vec() })
     }
 
-    /// `None` if a field on the way is not set. With `takes_defaults`, one that declares a default has that.
+    /// Reads the value at this path. `None` if a field on the way is not set. With `takes_defaults`, the last
+    /// field instead has its default, if it declares one.
     pub(super) fn read<'a>(
         &self,
         mut message: &'a DynamicMessage,
@@ -61,35 +73,48 @@ impl Path {
             };
             message = inner;
         }
-        last.get(message, takes_defaults)
-            .map_or(Ok(None), |found| value::field(found, &last.kind).follow(&self.rest))
+
+        let Some(found) = last.get(message, takes_defaults) else { return Ok(None) };
+        value::field(found, &last.kind).follow(&self.rest)
     }
 }
 
 impl Hop {
-    /// Takes the step of a field, and that of its element or entry.
+    /// Consumes the step that names a field of `message`. For a repeated field or a map, also consumes the
+    /// next step, which picks an element or an entry.
     fn resolve(message: &MessageDescriptor, steps: &mut &[Step]) -> Option<Self> {
         let Step::Member(name) = steps.split_off_first()? else { return None };
         let field = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name))?;
+
         let step = if field.is_list() || field.is_map() { steps.split_off_first() } else { None };
         let (pick, kind) = match (step, field.kind()) {
             (None, kind) => (Pick::Whole, kind),
+            // An entry of a map is a message with the key as field 1 and the value as field 2.
             (Some(step), Kind::Message(entry)) if field.is_map() => {
-                (Pick::Entry(map_key(&entry.get_field(1)?.kind(), step)?), entry.get_field(2)?.kind())
+                let key = map_key(&entry.get_field(1)?.kind(), step)?;
+                (Pick::Entry(key), entry.get_field(2)?.kind())
             }
+            // A path counts elements from 1.
             (Some(Step::Element(number)), kind) => (Pick::Index(number - 1), kind),
             (Some(Step::Member(_)), _) => return None,
         };
         Some(Hop { field, pick, kind })
     }
 
+    /// The value that this hop leads to. A default is owned, and any other value is borrowed from the
+    /// message.
     fn get<'a>(&self, message: &'a DynamicMessage, takes_default: bool) -> Option<Cow<'a, Value>> {
+        // An empty list or map counts as unset. A scalar without presence, like a plain `int32` in proto3,
+        // never does, because the encoding omits its zero.
         let field = &self.field;
-        let is_unset =
-            (field.supports_presence() || field.is_list() || field.is_map()) && !message.has_field(field);
-        if is_unset && !(takes_default && field.field_descriptor_proto().default_value.is_some()) {
-            return None;
+        let can_be_unset = field.supports_presence() || field.is_list() || field.is_map();
+        if can_be_unset && !message.has_field(field) {
+            let has_default = takes_default && field.field_descriptor_proto().default_value.is_some();
+            if !has_default {
+                return None;
+            }
         }
+
         match (&self.pick, message.get_field(field)) {
             (Pick::Whole, value) => Some(value),
             (Pick::Index(index), Cow::Borrowed(Value::List(list))) => list.get(*index).map(Cow::Borrowed),
@@ -99,11 +124,13 @@ impl Hop {
     }
 }
 
+/// Converts a step, such as `.color` or `[7]`, to a key of a map whose keys are of type `kind`.
 fn map_key(kind: &Kind, step: &Step) -> Option<MapKey> {
     let text = match step {
         Step::Member(name) => name.clone(),
         Step::Element(number) => number.to_string(),
     };
+
     Some(match kind {
         Kind::Bool => MapKey::Bool(text.parse().ok()?),
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => MapKey::I32(text.parse().ok()?),

@@ -1,4 +1,7 @@
-//! Parses JSON into a tree of bounded size.
+//! Parses JSON into a [`Datum`], the tree in which Kafka Connect's and Debezium's records are read.
+//!
+//! A tree can take many times the memory of its text, so the parser stops at [`MAX_VALUES`] values. Strings
+//! are borrowed from the text where possible, and stay untyped until a schema says what they stand for.
 
 use std::fmt;
 
@@ -9,12 +12,14 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use super::{Datum, EXACT_BELOW, MAX_VALUES};
 
 pub(super) fn parse(text: &[u8]) -> serde_json::Result<Datum<'_>> {
-    let mut json = serde_json::Deserializer::from_str(str::from_utf8(text).map_err(Error::custom)?);
+    let text = str::from_utf8(text).map_err(Error::custom)?;
+    let mut json = serde_json::Deserializer::from_str(text);
     let datum = Counter(0).deserialize(&mut json)?;
-    json.end().map(|()| datum)
+    json.end()?;
+    Ok(datum)
 }
 
-/// The number of values so far.
+/// The visitor that builds the tree. It holds the number of values so far.
 struct Counter(usize);
 
 impl<'de> DeserializeSeed<'de> for &mut Counter {
@@ -49,9 +54,10 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Datum<'de>, E> {
-        Ok(i64::try_from(value)
-            .map(Scalar::I64)
-            .map_or_else(|_| Datum::Decimal(value.to_string()), Datum::Scalar))
+        Ok(match i64::try_from(value) {
+            Ok(value) => Datum::Scalar(Scalar::I64(value)),
+            Err(_) => Datum::Decimal(value.to_string()),
+        })
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Datum<'de>, E> {

@@ -1,4 +1,9 @@
 //! Records as trees of typed values: the common form of Avro and of Kafka Connect's JSON.
+//!
+//! Both formats can carry a schema that says more than JSON does, for example that some bytes are a decimal
+//! or that a number is a date. Such a record is parsed into a [`Datum`], with those types applied. Debezium's
+//! change events are read from this form too, whichever of the two formats they come in. [`Row`] presents a
+//! tree to the source's mapping, which asks for fields by their path (an [`Input`]).
 
 pub(crate) mod connect;
 mod json;
@@ -14,10 +19,11 @@ use serde_json::Value;
 pub(crate) use self::logical::{Logical, infinite_time};
 use super::{Field, Fields, Input, Mapping, Step};
 
-/// The most values of a tree.
+/// The most values that one tree may have.
 pub(crate) const MAX_VALUES: usize = 100_000;
 
-/// A float holds all digits of the numbers below this, counted in their last decimal place.
+/// An `f64` keeps any 15 decimal digits. So it holds a number exactly if its digits, without the decimal
+/// point, are below this.
 const EXACT_BELOW: f64 = 1e15;
 
 /// A decoded value. It borrows its strings and bytes where it can.
@@ -29,10 +35,11 @@ pub(crate) enum Datum<'a> {
     /// A JSON string without a schema, which may also stand for bytes or a decimal.
     Untyped(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
+    /// A decimal number, as its exact text.
     Decimal(String),
     /// A JSON number that may have had more digits than a float holds.
     Rounded(f64),
-    /// The time since midnight, in a unit with so many decimal places of a second.
+    /// The time since midnight. A tick is 10^-`places` seconds.
     TimeOfDay {
         ticks: i64,
         places: u32,
@@ -48,6 +55,7 @@ pub(crate) enum Datum<'a> {
 pub(crate) type Member<'a> = (Cow<'a, str>, Datum<'a>);
 
 impl<'a> Datum<'a> {
+    /// The members of a record. Any other value has none.
     pub(super) fn members(&self) -> &[Member<'a>] {
         if let Datum::Record(members) = self { members } else { &[] }
     }
@@ -56,6 +64,7 @@ impl<'a> Datum<'a> {
         self.members().iter().find(|(member, _)| member == name).map(|(_, datum)| datum)
     }
 
+    /// The items of an array. Any other value has none.
     pub(super) fn items(&self) -> &[Self] {
         if let Datum::Array(items) = self { items } else { &[] }
     }
@@ -76,6 +85,7 @@ impl<'a> Datum<'a> {
         if let Datum::Str(text) | Datum::Untyped(text) = self { Some(text) } else { None }
     }
 
+    /// The text of the member of this name, if that is a string.
     pub(super) fn text_of(&self, member: &str) -> Option<&str> {
         self.member(member)?.text()
     }
@@ -97,14 +107,17 @@ impl<'a> Datum<'a> {
         size_of::<Member<'_>>() + content
     }
 
-    /// Follows an input's path through records and arrays. Returns the last value, and the steps that remain
-    /// within it.
+    /// Follows an input's path through records and arrays. Returns the value that it has reached, and the
+    /// remaining steps, which may lead into the JSON within a string. `None` if a member or an element is
+    /// absent.
     pub(super) fn find<'i>(&self, input: &'i Input) -> Option<(&Self, &'i [Step])> {
+        // A member that is named `a.b` takes precedence over the member `b` of `a`.
         if input.path.len() > 1
             && let Some(exact) = self.member(&input.name)
         {
             return Some((exact, &[]));
         }
+
         let mut datum = self;
         let mut path = &input.path[..];
         while let (Datum::Record(_) | Datum::Array(_), [step, rest @ ..]) = (datum, path) {
@@ -117,6 +130,8 @@ impl<'a> Datum<'a> {
         Some((datum, path))
     }
 
+    /// Converts it to the form that a mapping takes. Fails if it is or contains an [invalid](Datum::Invalid)
+    /// value.
     pub(super) fn field(&self) -> Result<Field<'_>> {
         Ok(match self {
             Datum::Scalar(scalar) => Field::Scalar(*scalar),
@@ -146,11 +161,13 @@ impl<'a> Datum<'a> {
 
 impl Fields for Datum<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        self.find(input).map_or(Ok(None), |(datum, rest)| datum.field()?.follow(rest))
+        let Some((datum, rest)) = self.find(input) else { return Ok(None) };
+        datum.field()?.follow(rest)
     }
 }
 
-/// A tree as the value of a record, whose fields go to columns of known types.
+/// A tree as the value of a record. Unlike a bare [`Datum`], it knows the types of the columns that its
+/// fields go to.
 pub(super) struct Row<'a> {
     pub(super) datum: &'a Datum<'a>,
     pub(super) mapping: &'a Mapping,
@@ -158,21 +175,24 @@ pub(super) struct Row<'a> {
 
 impl Fields for Row<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        match self.datum.find(input) {
-            Some((Datum::TimeOfDay { ticks, places }, []))
-                if self.mapping.kinds(input).any(|kind| kind == Kind::Str) =>
-            {
+        let Some((datum, rest)) = self.datum.find(input) else { return Ok(None) };
+
+        let goes_to_str = || self.mapping.kinds(input).any(|kind| kind == Kind::Str);
+        match (datum, rest) {
+            // A `str` column gets a time of day as `12:30:01.5`, and any other column gets its ticks.
+            (Datum::TimeOfDay { ticks, places }, []) if goes_to_str() => {
                 Ok(Some(Field::Text(time_text(*ticks, *places).into())))
             }
-            Some((Datum::Rounded(_), [])) if self.mapping.kinds(input).any(|kind| kind == Kind::Str) => {
+            // A `str` column needs all digits of a number, and the tree no longer has them.
+            (Datum::Rounded(_), []) if goes_to_str() => {
                 Err(Error::invalid(format!("the number in `{}` would lose digits", input.name))
                     .hint("send it as a string, or with Kafka Connect's `decimal.format=BASE64`"))
             }
-            Some((datum, rest)) => datum
-                .field()
-                .map_err(|error| error.within(format_args!("field `{}`", input.name)))?
-                .follow(rest),
-            None => Ok(None),
+            _ => {
+                let field =
+                    datum.field().map_err(|error| error.within(format_args!("field `{}`", input.name)))?;
+                field.follow(rest)
+            }
         }
     }
 }
