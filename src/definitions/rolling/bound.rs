@@ -1,5 +1,8 @@
-//! The length of the longest window state that a definition allows. Every event copies its entity's window
-//! state, on every replica.
+//! An upper bound on the size of a window state, the packed summary of one entity's events.
+//!
+//! Every event copies its entity's window state, on every replica. So a definition is refused if a busy
+//! entity could grow too large a state. The bound adds up the worst case of each series, and mirrors the
+//! formats of the modules that pack them.
 
 use embergrid_base::row::Kind;
 use embergrid_types::{Error, Result};
@@ -16,10 +19,12 @@ use super::{
     timeline::Timeline,
 };
 
-/// The longest window state that a definition may allow, in bytes. A fallback may take as much again.
+/// The longest window state that a definition may allow, in bytes. A *fallback*, the copy that a state keeps
+/// while its newest time may be wrong, may take as much again.
 pub const MAX_WINDOW_STATE_BYTES: usize = 2 << 20;
 
-/// The values that sampling leaves of a set of half a million. It grows with the logarithm of their number.
+/// The number of values that sampling keeps of a set of half a million. It grows with the logarithm of the
+/// set's size.
 const SAMPLED_VALUES: usize = 8 * EXACT_VALUES;
 
 impl Plan {
@@ -30,14 +35,18 @@ impl Plan {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "with these rolling features the window state of one entity may take {bytes} bytes, more than the limit of {MAX_WINDOW_STATE_BYTES}"
+            "with these rolling features the window state of one entity may take {bytes} bytes, more than \
+             the limit of {MAX_WINDOW_STATE_BYTES}"
         ))
-        .hint("use fewer features, especially `first` and `last` of texts, `distinct`, `unseen` and wide sequences, a smaller `keep` or a shorter `lateness`"))
+        .hint(
+            "use fewer features, especially `first` and `last` of texts, `distinct`, `unseen` and wide \
+               sequences, a smaller `keep` or a shorter `lateness`",
+        ))
     }
 
-    /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its
-    /// values were chosen for their hashes. A window state with a fallback has its series twice, until an
-    /// event confirms the time of the outlier.
+    /// An upper bound on the bytes of all series, unless a set is far larger than [`SAMPLED_VALUES`] allows
+    /// for, or its values were chosen for their hashes. A window state with a fallback has its series twice,
+    /// until an event confirms the time of the outlier.
     pub(super) fn max_window_state_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
         series
@@ -46,44 +55,64 @@ impl Plan {
     }
 }
 
+/// An upper bound on the bytes of one series, if each row belongs to up to `entities` entities.
 fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usize) -> usize {
+    // A series whose features are all retired keeps nothing.
     let (Some(feature), Some(shortest_ms)) = (plan.features.first(), series.windows_ms.first()) else {
         return 0;
     };
+
     let timeline = Timeline::new(series, &[], 0, lateness_ms);
-    let time = timeline.time_bytes();
     let reach_ms = series.reach_ms(lateness_ms);
-    let value =
+    let time_bytes = timeline.time_bytes();
+    let value_bytes =
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
-    // The lengths of an origin and of a sample that has one may take two bytes each.
+    // A traced sample also holds its provenance, a tag for each entity. The lengths of the provenance and of
+    // such a sample may take two bytes each.
     let origin = if series.is_traced { 3 + entities * size_of::<Tag>() } else { 0 };
-    let values =
-        |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + origin + value);
+
+    if series.is_of_labels {
+        return ledger::max_bytes(series, max_tiles(&timeline, reach_ms), origin + value_bytes);
+    }
+
+    // Beyond their exact events, `first` and `last` keep as many values as there would be tiles.
+    let values_bytes = |reach_ms| {
+        let values = timeline.max_exact() + max_tiles(&timeline, reach_ms);
+        values * (time_bytes + 1 + origin + value_bytes)
+    };
     match series.kind {
-        _ if series.is_of_labels => ledger::max_bytes(series, max_tiles(&timeline, reach_ms), origin + value),
         SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
-            let events = (timeline.max_exact() + TILED_TOGETHER) * (time + size_of::<f64>());
-            events + max_tiles(&timeline, reach_ms) * (2 * time + size_of::<Summary>())
+            let events_bytes = (timeline.max_exact() + TILED_TOGETHER) * (time_bytes + size_of::<f64>());
+            let tiles_bytes = max_tiles(&timeline, reach_ms) * (2 * time_bytes + size_of::<Summary>());
+            events_bytes + tiles_bytes
         }
-        SeriesKind::First => values(reach_ms),
-        SeriesKind::Last => values(lateness_ms),
+        SeriesKind::First => values_bytes(reach_ms),
+        // No window ends further back than the lateness.
+        SeriesKind::Last => values_bytes(lateness_ms),
         SeriesKind::Sequence { n } => {
-            // The length of an event takes up to two bytes, and a gap less than one more event.
-            let event = time + 2 + origin + feature.kind.fixed_bytes().unwrap_or(0) / n;
-            (sequence::max_events(&timeline, n) + 1) * event
+            // The length of an event takes up to two bytes, and the marker of a gap less than one more event.
+            let event_bytes = time_bytes + 2 + origin + feature.kind.fixed_bytes().unwrap_or(0) / n;
+            (sequence::max_events(&timeline, n) + 1) * event_bytes
         }
         SeriesKind::Set => {
             // Within the lateness, a value keeps up to two occurrences for each length of the shortest
             // window.
             let occurrences = 1 + 2 * (lateness_ms / shortest_ms) as usize;
-            SAMPLED_VALUES.saturating_mul(occurrences).min(MAX_OCCURRENCES) * (time + HASH_BYTES)
+            SAMPLED_VALUES.saturating_mul(occurrences).min(MAX_OCCURRENCES) * (time_bytes + HASH_BYTES)
         }
     }
 }
 
-/// The most tiles up to an age. Any two neighbours together span more than one tile may.
+/// The maximum number of tiles (summaries of events that are close in time) up to the age `reach_ms`.
+///
+/// Neighbours merge if they fit one tile, so any two together span more than the widest tile of their age.
+/// That allows two tiles for each such width.
 fn max_tiles(timeline: &Timeline<'_>, reach_ms: i64) -> usize {
-    let next = |age_ms: &i64| Some(age_ms + timeline.tile_ms(timeline.newest - age_ms) + 1);
-    let ages = std::iter::successors(Some(0), next);
-    2 * ages.take_while(|age_ms| *age_ms <= reach_ms).count()
+    let mut widths = 0;
+    let mut age_ms = 0;
+    while age_ms <= reach_ms {
+        widths += 1;
+        age_ms += timeline.tile_ms(timeline.newest - age_ms) + 1;
+    }
+    2 * widths
 }

@@ -1,4 +1,11 @@
-//! Compiles the `[rolling]` section of a map: the types of its columns, and the series that they share.
+//! Compiles the `[rolling]` section of a map, in two steps.
+//!
+//! [`with_features`] type-checks the features, and adds a column for each to the schema. [`Plan::compile`]
+//! then groups the features into *series*: features that aggregate the same value under the same condition
+//! share one part of an entity's window state, whatever their windows.
+//!
+//! Stored window states identify a series by its position. So a later schema only appends series, and a
+//! series whose features are all *retired* (removed from the definition) keeps its place, empty.
 
 use std::sync::Arc;
 
@@ -17,7 +24,7 @@ use super::{
 };
 use crate::expr::{Expr, Predicate, Scope};
 
-/// The schema of a file with the columns that the grid fills: one for each feature, [`CREATED`] and
+/// Extends the schema of a map file by the columns that the grid fills: one for each feature, [`CREATED`] and
 /// [`ADMITTED`].
 ///
 /// # Errors
@@ -36,46 +43,55 @@ pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -
 
 /// The column of a feature. The errors are those of [`with_features`].
 pub(crate) fn feature_column(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Column> {
-    let kind = expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature, &of));
-    let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
+    let kind = expressions(feature, schema, key)
+        .and_then(|(values, _)| column_kind(feature, &values))
+        .map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
     Ok(Column::derived(&feature.name, kind))
 }
 
 /// The columns that the `of` and the `where` of a feature read.
 pub(crate) fn feature_inputs(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Vec<usize>> {
-    let (of, condition) = expressions(feature, schema, key)?;
-    Ok(of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns)).collect())
+    let (values, condition) = expressions(feature, schema, key)?;
+    Ok(values.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns)).collect())
 }
 
+/// Compiles the `of` and the `where` of a feature. Neither may read a score.
 fn expressions(
     feature: &Feature,
     schema: &Schema,
     key: Option<KeyKind>,
 ) -> Result<(Vec<Expr>, Option<Predicate>)> {
     let scope = Scope::feature(schema, key);
-    let of = feature.of.iter().map(|text| Expr::parse(text, &scope)).collect::<Result<Vec<_>>>()?;
+    let values = feature.of.iter().map(|text| Expr::parse(text, &scope)).collect::<Result<Vec<_>>>()?;
     let condition = feature.condition.as_deref().map(|text| Predicate::parse(text, &scope)).transpose()?;
-    let read = of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
-    if let Some(score) = read.map(|at| &schema.columns()[at]).find(|column| column.is_score) {
-        return Err(Error::invalid(format!("the column `{}` is a score", score.name))
-            .hint("history has no scores or decisions at its events, so training would differ from service: read a column that clients write, or with `on` a label such as `was_approved`"));
+
+    let inputs = values.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
+    if let Some(score) = inputs.map(|index| &schema.columns()[index]).find(|column| column.is_score) {
+        return Err(Error::invalid(format!("the column `{}` is a score", score.name)).hint(
+            "history has no scores or decisions at its events, so training would differ from service: read \
+             a column that clients write, or with `on` a label such as `was_approved`",
+        ));
     }
-    Ok((of, condition))
+    Ok((values, condition))
 }
 
-fn column_kind(feature: &Feature, of: &[Expr]) -> Result<Kind> {
-    let kinds = of.iter().map(|of| aggregate_kind(feature.aggregate, of)).collect::<Result<Vec<_>>>()?;
+/// The type of the column of a feature that aggregates these values.
+fn column_kind(feature: &Feature, values: &[Expr]) -> Result<Kind> {
+    let kinds =
+        values.iter().map(|value| aggregate_kind(feature.aggregate, value)).collect::<Result<Vec<_>>>()?;
     Ok(match feature.arguments {
+        // A feature without a value counts events.
         Arguments::None => kinds.first().copied().unwrap_or(Kind::I64),
         Arguments::HalfLife(_) | Arguments::Quantile(_) => Kind::F64,
-        Arguments::Sequence { n, .. } => Kind::Vector(n * of.len() as u32),
+        Arguments::Sequence { n, .. } => Kind::Vector(n * values.len() as u32),
     })
 }
 
-/// The type of an aggregate of one value, if it takes that.
-fn aggregate_kind(aggregate: Aggregate, of: &Expr) -> Result<Kind> {
-    let kind = of.kind().ok_or_else(|| Error::invalid(format!("`{}` is always null", of.text())))?;
-    let misfit = || Error::invalid(format!("`{aggregate}` does not take `{}`, which is {kind}", of.text()));
+/// The type of an aggregate of one value, or an error if the aggregate does not take such values.
+fn aggregate_kind(aggregate: Aggregate, value: &Expr) -> Result<Kind> {
+    let kind = value.kind().ok_or_else(|| Error::invalid(format!("`{}` is always null", value.text())))?;
+    let misfit =
+        || Error::invalid(format!("`{aggregate}` does not take `{}`, which is {kind}", value.text()));
     match (aggregate, kind) {
         (_, Kind::Vector(_)) => Err(misfit()),
         (Aggregate::Count | Aggregate::Distinct, _) => Ok(Kind::I64),
@@ -91,6 +107,7 @@ fn aggregate_kind(aggregate: Aggregate, of: &Expr) -> Result<Kind> {
     }
 }
 
+/// The kind of series that a feature needs.
 fn series_kind(feature: &Feature) -> SeriesKind {
     match (feature.aggregate, feature.arguments) {
         (_, Arguments::HalfLife(half_life_ms)) => SeriesKind::Decayed { half_life_ms },
@@ -117,10 +134,11 @@ fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
     }
 }
 
-/// A feature with its column.
+/// A feature with the index of its column.
 struct Located<'a> {
     feature: &'a Feature,
     column: usize,
+    /// The schema that added the feature, or that revived it after it was retired.
     since: SchemaId,
 }
 
@@ -129,6 +147,7 @@ impl Located<'_> {
     /// of its own, which is backfilled while the others stay as they are.
     fn serves(&self, other: &Located<'_>) -> bool {
         let has_values = match (series_kind(self.feature), series_kind(other.feature)) {
+            // A series of numbers also has the time of every event, which is all that a plain count needs.
             (SeriesKind::Numbers, SeriesKind::Times) => true,
             (own, wanted) => own == wanted && self.feature.of == other.feature.of,
         };
@@ -136,14 +155,19 @@ impl Located<'_> {
     }
 }
 
-/// The features by series, in an order to which later schemas only append.
+/// Groups the features by series, in an order to which later schemas only append. The first feature of a
+/// group defines its series.
 fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a>>>> {
-    let locate = |feature: &'a Feature| {
+    let mut features = Vec::with_capacity(rolling.features.len());
+    for feature in &rolling.features {
         let column = schema.require(&feature.name)?;
-        Ok(Located { feature, column, since: feature.revived_at.unwrap_or(schema.columns()[column].since()) })
-    };
-    let mut features = rolling.features.iter().map(locate).collect::<Result<Vec<_>>>()?;
+        let since = feature.revived_at.unwrap_or(schema.columns()[column].since());
+        features.push(Located { feature, column, since });
+    }
+
+    // Plain counts come last among the features of their schema, so that they can join a series of numbers.
     cold_sort_by_key(&mut features, |located| (located.since, located.feature.of.is_empty()));
+
     let mut groups: Vec<Vec<Located<'a>>> = Vec::new();
     for located in features {
         match groups.iter_mut().find(|group| group[0].serves(&located)) {
@@ -155,21 +179,26 @@ fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a
 }
 
 impl Plan {
-    /// The plan for events that are labels.
+    /// Adapts the plan to events that are labels, which can be taken back.
     #[must_use]
     pub fn over_labels(mut self) -> Plan {
-        Arc::make_mut(&mut self.layout).series.iter_mut().for_each(|series| series.is_of_labels = true);
+        for series in &mut Arc::make_mut(&mut self.layout).series {
+            series.is_of_labels = true;
+        }
         self
     }
 
-    /// The plan for events that other partitions deliver. They arrive in any order, so values break ties,
-    /// live as in a replay.
+    /// Adapts the plan to events that other partitions deliver. Those arrive in any order, so `first`, `last`
+    /// and `sequence` sort the events of one time by value. That gives the same result live as in a replay.
     #[must_use]
     pub(crate) fn over_deliveries(mut self) -> Plan {
         for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {
-            let is_copy =
-                matches!(series.kind, SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. });
-            series.sorts_ties_as = plan.features.first().filter(|_| is_copy).map(|feature| feature.kind);
+            series.sorts_ties_as = match series.kind {
+                SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. } => {
+                    plan.features.first().map(|feature| feature.kind)
+                }
+                _ => None,
+            };
         }
         self
     }
@@ -182,13 +211,16 @@ impl Plan {
             let kind = series_kind(group[0].feature);
             let (mut of, condition) = expressions(group[0].feature, schema, key)?;
             let since = group[0].since;
-            // The map may gain other entities, and the format of a series cannot change then.
+            // A copied text is traced (stored with its provenance) even if no column holds that provenance
+            // yet: the map may gain other entities, and the format of a series cannot change then.
             let is_traced =
                 copies_text(group[0].feature, schema) || origin_of(schema, group[0].column).is_some();
+
             cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
             windows_ms.dedup();
-            // The windows decide how the series is packed, so they stay while any of its features does.
+            // The windows decide how the series is packed, so even those of retired features stay while any
+            // feature is active.
             group.retain(|located| !located.feature.is_retired);
             if group.is_empty() {
                 windows_ms.clear();
@@ -196,6 +228,7 @@ impl Plan {
             if group.iter().all(|located| located.feature.of.is_empty()) {
                 of.clear();
             }
+
             layout.push(Series {
                 kind,
                 windows_ms,
@@ -221,9 +254,10 @@ impl Plan {
                 features: features.collect(),
             });
         }
-        let retired =
-            (0..schema.columns().len()).filter(|at| rolling.is_retired(&schema.columns()[*at].name));
-        let retired = retired.flat_map(|at| std::iter::once(at).chain(origin_of(schema, at)));
+
+        let retired = (0..schema.columns().len())
+            .filter(|column| rolling.is_retired(&schema.columns()[*column].name))
+            .flat_map(|column| std::iter::once(column).chain(origin_of(schema, column)));
         let active = series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns);
         Ok(Plan {
             columns: active.chain(retired).collect(),
@@ -238,7 +272,8 @@ impl Plan {
         })
     }
 
-    /// Makes the origins of its values name these entities of their rows.
+    /// Sets the kinds of entity that the provenance of a copied value names, so that an erasure can find the
+    /// value.
     #[must_use]
     pub fn tracing(self, entities: Vec<EntityKind>) -> Plan {
         Plan { entities, ..self }

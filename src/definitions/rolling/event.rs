@@ -1,9 +1,16 @@
-//! A packed event: what the series of a window state take from a row.
+//! The packed form of an event: everything that an entity's window state takes from one row.
+//!
+//! The primary evaluates the expressions of the rolling features once, and replicates the event, so that
+//! replicas update their window states without the row. An event has a time and one *sample* for each series
+//! (aggregated value) of the window state: a number, a hash or a copied value.
+//!
+//! Most events stand for the creation of a row. In windows over a label, such as a chargeback, an event is
+//! the label turning true, or a *reversal* that takes it back.
 //!
 //! ```text
 //! time (8)          milliseconds since the Unix epoch
-//! kind (1)          1 if the row stated a time in the future, and this is the present instead; 2 for a label, 3 for its
-//!                   reversal; else 0
+//! kind (1)          1 if the row stated a time in the future, and this is the present instead;
+//!                   2 for a label; 3 for its reversal; else 0
 //! label (24)        only for the kinds 2 and 3: `row`, `sent` and `from` of a `LabelChange`
 //! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample;
 //!                   or, for a sample of any length, 255, its length (LEB128) and the sample
@@ -62,25 +69,26 @@ impl<'a> Event<'a> {
         self.0.first_chunk().map_or(0, |time| i64::from_le_bytes(*time))
     }
 
+    /// Whether the row stated a time in the future, which was replaced by the present.
     pub(super) fn is_replaced(self) -> bool {
         self.0.get(KIND) == Some(&1)
     }
 
-    /// The change of a label that it stands for; none for the creation of a row.
+    /// The change of a label that this event stands for; `None` for the creation of a row.
     #[inline]
     pub(super) fn label(self) -> Option<LabelChange> {
-        let (&kind, rest) = self.0.get(KIND..)?.split_first().filter(|(kind, _)| **kind >= LABEL)?;
+        let (&kind, rest) = self.0.get(KIND..)?.split_first()?;
+        if kind < LABEL {
+            return None;
+        }
+
         let [row, sent, from] = rest.as_chunks().0.first_chunk()?.map(i64::from_le_bytes);
-        Some(LabelChange {
-            row: row.cast_unsigned(),
-            sent,
-            from,
-            until: (kind == REVERSAL).then(|| self.time()),
-        })
+        let until = if kind == REVERSAL { Some(self.time()) } else { None };
+        Some(LabelChange { row: row.cast_unsigned(), sent, from, until })
     }
 
-    /// The start and the row of the interval that a label begins or a reversal ends; none for the creation of
-    /// a row.
+    /// Identifies the interval in which a label is true, by its start time and its [`RowId`]. A label and its
+    /// reversal give the same result. `None` for the creation of a row.
     #[inline]
     pub fn interval(self) -> Option<(i64, u64)> {
         self.label().map(|label| (label.from, label.row))
@@ -88,24 +96,30 @@ impl<'a> Event<'a> {
 
     /// Packs a change of a label with the samples of this event.
     pub(crate) fn with_label(self, LabelChange { row, sent, from, until }: LabelChange) -> Vec<u8> {
-        let (time, kind) = until.map_or((from, LABEL), |until| (until, REVERSAL));
+        let (time, kind) = match until {
+            Some(until) => (until, REVERSAL),
+            None => (from, LABEL),
+        };
         let label = [row.cast_signed(), sent, from].map(i64::to_le_bytes);
         [&time.to_le_bytes()[..], &[kind], label.as_flattened(), self.packed_samples()].concat()
     }
 
+    /// The bytes after the header.
     fn packed_samples(self) -> &'a [u8] {
         let label_bytes = if self.0.get(KIND) >= Some(&LABEL) { LABEL_BYTES } else { 0 };
         self.0.get(KIND + 1 + label_bytes..).unwrap_or_default()
     }
 
-    /// Whether two events of one row stand for the same change of it, in at least one series.
+    /// Whether two events of one row stand for the same change, and both have a sample for one of the first
+    /// `series` series.
     pub fn overlaps(self, other: Event<'_>, series: usize) -> bool {
         let change = |event: Event<'_>| event.label().map(|label| (label.from, label.until));
         let mut samples = self.samples().zip(other.samples()).take(series);
         change(self) == change(other) && samples.any(|(one, other)| one.is_some() && other.is_some())
     }
 
-    /// The sample of each series, without end: a series that was added after the event skips it.
+    /// The sample of each series, or `None` where a series skips the event. The iterator never ends, so a
+    /// series that was added after the event skips it.
     pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
         let mut rest = self.packed_samples();
         std::iter::repeat_with(move || match *rest.split_off_first()? {
@@ -115,23 +129,28 @@ impl<'a> Event<'a> {
     }
 }
 
-/// Appends the sample of the next series.
+/// Appends the sample of the next series. `None` makes that series skip the event.
 #[inline(always)]
 pub(super) fn push_sample(event: &mut Vec<u8>, sample: Option<&[u8]>) {
-    if let Some(sample) = sample.filter(|sample| sample.len() + 1 >= usize::from(LONG)) {
-        return write_sample(event, |event| event.extend_from_slice(sample));
+    match sample {
+        None => event.push(0),
+        Some(sample) if sample.len() + 1 >= usize::from(LONG) => {
+            write_sample(event, |event| event.extend_from_slice(sample));
+        }
+        Some(sample) => {
+            event.push(sample.len() as u8 + 1);
+            event.extend_from_slice(sample);
+        }
     }
-    event.push(sample.map_or(0, |sample| sample.len() as u8 + 1));
-    event.extend_from_slice(sample.unwrap_or_default());
 }
 
-/// Appends what `write` appends, as the sample of the next series.
+/// Appends the sample of the next series, which `write` produces and which may have any length.
 pub(super) fn write_sample(event: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     event.push(LONG);
     push_section(event, write);
 }
 
-/// Several packed events, each behind its length (LEB128).
+/// Several packed events, each prefixed with its length (LEB128).
 #[derive(Clone, Copy, Debug)]
 pub struct Events<'a>(pub &'a [u8]);
 
@@ -146,6 +165,7 @@ impl<'a> Iterator for Events<'a> {
     type Item = Event<'a>;
 
     fn next(&mut self) -> Option<Event<'a>> {
-        Some(Event(take_section(&mut self.0))).filter(|event| !event.0.is_empty())
+        let event = take_section(&mut self.0);
+        if event.is_empty() { None } else { Some(Event(event)) }
     }
 }

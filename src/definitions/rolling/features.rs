@@ -1,4 +1,7 @@
-//! The values that a read of a window state gives to the columns of a row.
+//! The result of reading an entity's window state: the values for the feature columns of one row.
+//!
+//! A column that is absent from the result is *missing*: its value could not be determined. That differs from
+//! null, which is the known value of, for example, the mean of an empty window.
 
 use std::borrow::Cow;
 
@@ -41,7 +44,7 @@ impl<'a> Features<'a> {
         self.scalars.push((column, value));
     }
 
-    /// Adds the value of a column, unless it is missing.
+    /// Adds the value of a column. `None` leaves the column missing.
     #[inline]
     pub(super) fn push_known(&mut self, column: usize, value: Option<Scalar<'a>>) {
         if let Some(value) = value {
@@ -53,11 +56,11 @@ impl<'a> Features<'a> {
         self.assembled.push((column, value));
     }
 
-    /// Takes out the values of some columns, which are missing then.
+    /// Removes the values of some columns, which makes them missing.
     pub fn remove(&mut self, columns: impl Iterator<Item = usize>) {
-        for column in columns {
-            self.scalars.retain(|(at, _)| *at != column);
-            self.assembled.retain(|(at, _)| *at != column);
+        for removed in columns {
+            self.scalars.retain(|(column, _)| *column != removed);
+            self.assembled.retain(|(column, _)| *column != removed);
         }
     }
 
@@ -70,15 +73,16 @@ impl<'a> Features<'a> {
     /// Like [`iter`](Self::iter), as a slice. It allocates only if there is a sequence.
     #[inline]
     pub fn values(&self) -> Cow<'_, [(usize, Scalar<'_>)]> {
-        match self.assembled.is_empty() {
-            true => Cow::Borrowed(self.scalars.as_slice()),
-            false => Cow::Owned(self.iter().collect()),
+        if self.assembled.is_empty() {
+            Cow::Borrowed(self.scalars.as_slice())
+        } else {
+            Cow::Owned(self.iter().collect())
         }
     }
 
-    /// The value of a column; none if it is missing.
+    /// The value of a column; `None` if it is missing.
     pub fn get(&self, column: usize) -> Option<Scalar<'_>> {
-        self.iter().find_map(|(at, value)| (at == column).then_some(value))
+        self.iter().find(|(index, _)| *index == column).map(|(_, value)| value)
     }
 }
 

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Plan;
 
-/// The horizons of a map's own windows and of its sections, by their ids. An id has none if no row with an
-/// event for it has expired.
+/// The horizons of a map's own windows and of its sections (its windows over other entities), by their ids.
+/// An id has no horizon until a row with an event for it has expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Horizons(BTreeMap<MapId, Timestamp>);
 
@@ -21,7 +21,7 @@ impl Horizons {
         self.0.get(&id).copied()
     }
 
-    /// Moves a horizon on to `time`, unless it is later.
+    /// Advances a horizon to `time`, unless it is already later.
     pub fn raise(&mut self, id: MapId, time: Timestamp) {
         let horizon = self.0.entry(id).or_insert(time);
         *horizon = time.max(*horizon);
@@ -36,16 +36,20 @@ impl Horizons {
 }
 
 impl Plan {
-    /// The columns of the features in these series whose windows at the time `at` reach back to `horizon`.
+    /// The columns of the features in these series whose windows, ending at `time`, reach back to `horizon`.
     pub fn incomplete_columns(
         &self,
         series: Range<usize>,
-        at: Timestamp,
+        time: Timestamp,
         horizon: Timestamp,
     ) -> impl Iterator<Item = usize> + '_ {
-        let complete_ms = at.0.saturating_sub(horizon.0);
-        let features = self.series.get(series).unwrap_or_default().iter().flat_map(|series| &series.features);
-        features.filter(move |feature| feature.window_ms > complete_ms).flat_map(|feature| feature.columns())
+        let complete_ms = time.0.saturating_sub(horizon.0);
+        let series = self.series.get(series).unwrap_or_default();
+        series
+            .iter()
+            .flat_map(|series| &series.features)
+            .filter(move |feature| feature.window_ms > complete_ms)
+            .flat_map(|feature| feature.columns())
     }
 
     /// The ranges of the series that were added together, and so were backfilled together.
@@ -57,12 +61,12 @@ impl Plan {
         })
     }
 
-    /// Each series that lacks the events of expired rows, with its horizon. `horizons` has those by the names
-    /// of the features.
+    /// The index and the horizon of each series that lacks the events of expired rows. `horizons` is keyed by
+    /// the names of features.
     pub(crate) fn series_horizons(&self, horizons: &BTreeMap<String, Timestamp>) -> Vec<(usize, Timestamp)> {
         let mut found = Vec::new();
         for (index, series) in self.series.iter().enumerate() {
-            // The features of a series were added together, so any of them tells.
+            // The features of a series were added together, so they all have the same horizon.
             let Some(feature) = series.features.first() else { continue };
             if let Some(horizon) = horizons.get(&self.schema.columns()[feature.column].name) {
                 found.push((index, *horizon));

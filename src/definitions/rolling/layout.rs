@@ -1,13 +1,20 @@
-//! The layout of window states: what a replica has to know to fold events.
+//! The layout of window states: all that a replica has to know to add an event to an entity's summary.
+//!
+//! A window state has one *series* for each aggregated value. A series keeps its newest events one by one,
+//! and may merge older ones that are close in time into *tiles*. The layout is replicated in the partition's
+//! log, so all replicas pack the same bytes.
+//!
+//! The *lateness* is how far an event may be behind its entity's newest one and still get features. A series
+//! has to keep its events for its longest window plus the lateness, which is called its *reach*.
 
-use embergrid_base::row::Kind;
-use embergrid_base::row::enrichment::MAX_AHEAD_MS;
+use embergrid_base::row::{Kind, enrichment::MAX_AHEAD_MS};
 use serde::{Deserialize, Serialize};
 
-/// Tiles of one window: its old edge moves in steps of at most this part of it.
+/// A tile spans at most this fraction (1/48) of a window, so the window's old edge moves in steps of that
+/// size.
 const WINDOW_STEPS: i64 = 48;
-/// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as
-/// many times the tiles.
+/// A tile may always span this fraction (1/192) of its age. Otherwise a lateness of many windows would
+/// multiply the number of tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 
 /// The series of a map's window states. A later layout of the map appends series, retires them, or has
@@ -25,11 +32,11 @@ pub(super) struct Series {
     pub(super) kind: SeriesKind,
     /// The windows of its features, shortest first; none once all are retired, so that it keeps nothing.
     pub(super) windows_ms: Vec<i64>,
-    /// So many of the newest events are kept one by one.
+    /// The number of newest events that are kept one by one.
     pub(super) keep: usize,
     /// Whether its events are labels, which can be taken back: it is a [ledger](super::ledger) then.
     pub(super) is_of_labels: bool,
-    /// Whether its samples begin with their [origin](super::origin).
+    /// Whether each sample begins with its [provenance](super::origin), by which an erasure finds it.
     pub(super) is_traced: bool,
     /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the
     /// order of their arrival.
@@ -43,7 +50,7 @@ pub(super) enum SeriesKind {
     Times,
     /// An `f64`; NaN for null.
     Numbers,
-    /// An `f64` that loses half its weight in so many milliseconds. Nulls are skipped.
+    /// An `f64` whose weight halves every `half_life_ms`. Nulls are skipped.
     Decayed { half_life_ms: i64 },
     /// The hash of a value.
     Set,
@@ -66,8 +73,8 @@ impl Layout {
         from + self.series.iter().skip(from).take_while(|series| series.windows_ms.is_empty()).count()
     }
 
-    /// For how many milliseconds a window state is kept after its last change: until no event on time can
-    /// read anything of it.
+    /// The time for which a window state is kept after its last change, in milliseconds. After that, no event
+    /// that arrives on time can read anything from it.
     pub fn retention_ms(&self) -> i64 {
         self.reach_ms().saturating_add(MAX_AHEAD_MS)
     }
@@ -84,9 +91,11 @@ impl Series {
         self.windows_ms.last().map_or(0, |longest| longest.saturating_add(lateness_ms))
     }
 
-    /// The longest span of events of this age that may be treated as one. It grows with the age.
+    /// The longest time that a tile of this age may span, in milliseconds. It grows with the age.
     pub(super) fn tile_ms(&self, age_ms: i64, lateness_ms: i64) -> i64 {
+        // The shortest window that can still hold events of this age needs the finest steps.
         let shortest = self.windows_ms.iter().find(|window| age_ms - lateness_ms < **window);
-        shortest.map_or(0, |window| window / WINDOW_STEPS).max(age_ms / AGE_STEPS)
+        let window_step_ms = shortest.map_or(0, |window| window / WINDOW_STEPS);
+        window_step_ms.max(age_ms / AGE_STEPS)
     }
 }

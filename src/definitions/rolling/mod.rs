@@ -1,23 +1,29 @@
 //! PURE: rolling features: aggregates over the earlier events of an entity (protocol rules 27 to 36).
 //!
-//! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an *event*, and reads the
-//! row's features from the *window state* of its entity. A [`Layout`] is the part of a plan that every
-//! replica needs: it folds an event into a window state, and evaluates no expression.
+//! An *entity* is the subject of events, such as a card, and a feature is a value such as "the sum of this
+//! card's payments in the last hour". Features are not computed from the stored rows, but from the entity's
+//! *window state*, a compact summary of its events.
+//!
+//! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an [`Event`], and reads the
+//! row's features from the window state. A [`Layout`] is the part of a plan that every replica needs: with
+//! it, a replica *folds* (adds) an event into a window state without evaluating any expression.
 //!
 //! A window state has one *series* for each value that is aggregated; features over the same value share it.
-//! Each kind of series keeps as little as its aggregates need:
+//! Each kind of series keeps as little as its aggregates need. A *tile* is a summary of older events that are
+//! close in time.
 //!
-//! | series | aggregates | keeps |
-//! |---|---|---|
-//! | `numbers` | count, sum, mean, min, max, stddev; `quantile` | the newest events, and tiles of older ones |
-//! | `decay` | count, sum and mean with a half-life | the same, with weighted sums in the tiles |
-//! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
-//! | `values` | first, last | the values that a window can begin or end with |
-//! | `sequence` | sequence | the events that a window can end with, and `n` before those |
-//! | `ledger` | count, sum, mean, stddev, distinct, unseen and last, over labels | the newest labels with their rows, and tiles from which a label can be taken back |
+//! - `numbers`, for count, sum, mean, min, max, stddev and `quantile`, keeps the newest events, and tiles of
+//!   older ones.
+//! - `decay`, for count, sum and mean with a half-life, keeps the same, with weighted sums in the tiles.
+//! - `set`, for distinct and unseen, keeps the last occurrences of each value's hash, or a sample of a large
+//!   set.
+//! - `values`, for first and last, keeps the values that a window can begin or end with.
+//! - `sequence` keeps the events that a window can end with, and `n` before those.
+//! - `ledger`, for count, sum, mean, stddev, distinct, unseen and last over labels, keeps the newest labels
+//!   with their rows, and tiles from which a label can be taken back.
 //!
-//! Events and window states are packed bytes, read in place. Bytes that are cut short read as if they ended
-//! earlier.
+//! Events and window states are packed bytes, which are read in place. Truncated bytes read as if the data
+//! ended earlier.
 
 mod bound;
 mod compile;

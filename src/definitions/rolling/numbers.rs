@@ -1,4 +1,5 @@
-//! Series for count, sum, mean, min, max and stddev: the newest events one by one, older ones in tiles.
+//! The series for count, sum, mean, min, max and stddev. It keeps the newest events of an entity one by one,
+//! and older ones in *tiles*, so its size is bounded however busy the entity is.
 //!
 //! A tile summarises events that are close in time, and is in a window if its last event is. So the window's
 //! new edge slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the
@@ -18,7 +19,7 @@ use super::{
     timeline::{Sample, Timeline, push_section, push_value, take_section},
 };
 
-/// Events are moved into tiles so many at a time.
+/// Events are moved into tiles in batches of this size.
 pub(super) const TILED_TOGETHER: usize = 32;
 
 /// Partial aggregates of some events. Counts are exact up to 2^53.
@@ -44,50 +45,60 @@ impl Summary {
         max: f64::NEG_INFINITY,
     };
 
-    /// Of one event, whose number is NaN for null.
+    /// The summary of one event, whose number is NaN for null.
     #[inline]
-    fn of(x: f64) -> Summary {
-        match x.is_nan() {
-            false => Summary { events: 1.0, count: 1.0, sum: x, squares: 0.0, min: x, max: x },
-            true => Summary { events: 1.0, ..Summary::EMPTY },
+    fn of(number: f64) -> Summary {
+        if number.is_nan() {
+            Summary { events: 1.0, ..Summary::EMPTY }
+        } else {
+            Summary { events: 1.0, count: 1.0, sum: number, squares: 0.0, min: number, max: number }
         }
     }
 
     /// The summary in which each number counts `weight` times.
     pub(super) fn weighted(self, weight: f64) -> Summary {
-        let [count, sum, squares] = [self.count, self.sum, self.squares].map(|x| decay::scale(x, weight));
-        Summary { count, sum, squares, ..self }
+        Summary {
+            count: decay::scale(self.count, weight),
+            sum: decay::scale(self.sum, weight),
+            squares: decay::scale(self.squares, weight),
+            ..self
+        }
     }
 
-    /// The pairwise update of Chan, Golub and LeVeque (1979), which is stable where a sum of squares cancels.
+    /// Adds the events of another summary. The variance uses the pairwise update of Chan, Golub and LeVeque
+    /// (1979), which is stable where a plain sum of squares would cancel.
     #[inline]
     fn merge(&mut self, other: Summary) {
         self.events += other.events;
         if other.count == 0.0 {
             return;
         }
+
         let m = self.count;
         let n = other.count;
         let spread = self.sum * n - other.sum * m;
-        self.squares += other.squares + if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 };
+        let squares_between = if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 };
+        self.squares += other.squares + squares_between;
         self.count += n;
         self.sum += other.sum;
+
         // `f64::min` may give either of 0.0 and -0.0, and replicas must agree.
         self.min = if other.min < self.min { other.min } else { self.min };
         self.max = if other.max > self.max { other.max } else { self.max };
     }
 
     pub(super) fn mean(&self) -> Option<f64> {
-        (self.count > 0.0).then(|| self.sum / self.count)
+        if self.count > 0.0 { Some(self.sum / self.count) } else { None }
     }
 
-    /// The sample standard deviation.
+    /// The sample standard deviation; `None` with fewer than two numbers.
     pub(super) fn stddev(&self) -> Option<f64> {
+        // Equal numbers give exactly 0, whatever rounding has left in `squares`.
         let squares = if self.min == self.max { 0.0 } else { self.squares };
-        (self.count > 1.0).then(|| (squares / (self.count - 1.0)).sqrt())
+        if self.count > 1.0 { Some((squares / (self.count - 1.0)).sqrt()) } else { None }
     }
 
-    /// Of one packed tile.
+    /// Reads the summary at the end of a packed tile.
     #[inline]
     fn unpack(tile: &[u8]) -> Summary {
         let Some(fields) = tile.as_rchunks().1.last_chunk() else { return Summary::EMPTY };
@@ -97,8 +108,10 @@ impl Summary {
 
     fn pack(&self, out: &mut Vec<u8>) {
         for field in [self.events, self.count, self.sum, self.squares, self.min, self.max] {
-            // Processors differ in the sign of the NaN that infinities make.
-            out.extend_from_slice(&if field.is_nan() { f64::NAN } else { field }.to_le_bytes());
+            // CPUs differ in the sign of the NaN that infinities make, and replicas must store the same
+            // bytes.
+            let canonical = if field.is_nan() { f64::NAN } else { field };
+            out.extend_from_slice(&canonical.to_le_bytes());
         }
     }
 }
@@ -135,25 +148,32 @@ impl<'a> Numbers<'a> {
         Numbers { timeline, events, event_bytes: time_bytes + number_bytes, tiles, tile_bytes }
     }
 
-    /// Takes off the oldest events, if enough of them are due for tiles.
+    /// Takes off the oldest [`TILED_TOGETHER`] events, if none of them has to be kept individually any more.
     fn take_due(&mut self, next: &Timeline<'_>) -> Option<&'a [u8]> {
         let kept = (self.events.len() / self.event_bytes).checked_sub(TILED_TOGETHER)?;
-        if next.is_exact(kept, self.timeline.time(&self.events[kept * self.event_bytes..])) {
+        let due_start = kept * self.event_bytes;
+
+        // If the newest event of the batch may go into a tile, so may the older ones.
+        let newest_due = self.timeline.time(&self.events[due_start..]);
+        if next.is_exact(kept, newest_due) {
             return None;
         }
-        self.events.split_off(kept * self.event_bytes..)
+        self.events.split_off(due_start..)
     }
 
-    /// Appends the tiles with these events in them.
+    /// Appends the tiles, with these packed events merged into them.
     #[cold]
     fn push_tiles(&self, events: &[u8], next: &Timeline<'_>, out: &mut Vec<u8>) {
-        let of_event = |event| Tile::of(self.timeline.time(event), number(event));
-        let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(of_event).collect();
+        let tile_of_event = |event| Tile::of(self.timeline.time(event), number(event));
+        let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(tile_of_event).collect();
         tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(|tile| Tile::unpack(tile, self.timeline)));
         tiles.sort_by_key(|tile| Reverse(tile.last));
-        // Events of the same time first, so that no edge falls between them.
+
+        // `dedup_by` removes each tile that its newer neighbour has absorbed. Tiles that end at the same time
+        // merge first, so that no window's edge falls between events of one time.
         tiles.dedup_by(|older, newer| older.last == newer.last && newer.absorb(older, next));
         tiles.dedup_by(|older, newer| newer.absorb(older, next));
+
         for tile in tiles {
             next.push_time(tile.last, out);
             next.push_time(tile.first, out);
@@ -168,28 +188,32 @@ impl Tile {
         Tile { last: time, first: time, summary: Summary::of(number) }
     }
 
-    fn unpack(tile: &[u8], line: &Timeline<'_>) -> Tile {
+    fn unpack(tile: &[u8], timeline: &Timeline<'_>) -> Tile {
         Tile {
-            last: line.time(tile),
-            first: line.time(&tile[line.time_bytes()..]),
+            last: timeline.time(tile),
+            first: timeline.time(&tile[timeline.time_bytes()..]),
             summary: Summary::unpack(tile),
         }
     }
 
-    /// Merges the next older tile into this one, unless they span too long a time.
-    fn absorb(&mut self, older: &Tile, line: &Timeline<'_>) -> bool {
+    /// Merges the next older tile into this one, unless together they span too long a time. Returns whether
+    /// it did.
+    fn absorb(&mut self, older: &Tile, timeline: &Timeline<'_>) -> bool {
         let first = self.first.min(older.first);
-        let fits = self.last - first <= line.tile_ms(self.last);
-        if fits {
-            self.first = first;
-            self.summary.merge(match line.series.kind {
-                SeriesKind::Decayed { half_life_ms } => {
-                    older.summary.weighted(decay::weight(self.last - older.last, half_life_ms))
-                }
-                _ => older.summary,
-            });
+        if self.last - first > timeline.tile_ms(self.last) {
+            return false;
         }
-        fits
+
+        let older_summary = match timeline.series.kind {
+            // The older tile's weights are as of its own last event, and have decayed since.
+            SeriesKind::Decayed { half_life_ms } => {
+                older.summary.weighted(decay::weight(self.last - older.last, half_life_ms))
+            }
+            _ => older.summary,
+        };
+        self.first = first;
+        self.summary.merge(older_summary);
+        true
     }
 }
 
@@ -205,17 +229,21 @@ pub(super) fn tiles<'a>(timeline: &'a Timeline<'a>) -> impl Iterator<Item = Tile
     tiles.chunks_exact(tile_bytes).map(|tile| Tile::unpack(tile, timeline))
 }
 
-/// Appends the series as `next` packs it, with the sample in it.
+/// Appends the series in `timeline` to `out`, with the sample added. The result is packed for the newest time
+/// and the lateness of `next`.
 pub(super) fn fold(
     timeline: &Timeline<'_>,
     next: &Timeline<'_>,
     sample: Option<Sample<'_>>,
     out: &mut Vec<u8>,
 ) {
+    // Drop the events and the tiles that no window holds any more.
     let mut numbers = Numbers::new(timeline);
     numbers.events = timeline.after(numbers.events, numbers.event_bytes, next.floor());
     numbers.tiles = timeline.after(numbers.tiles, numbers.tile_bytes, next.floor());
     let due = numbers.take_due(next);
+
+    // Copy the remaining events, with the sample at the place of its time.
     let copy_events = |events, out: &mut Vec<u8>| timeline.copy(events, numbers.event_bytes, 1, next, out);
     push_section(out, |out| {
         let Some(sample) = sample else { return copy_events(numbers.events, out) };
@@ -225,6 +253,7 @@ pub(super) fn fold(
         push_value(sample.value, out);
         copy_events(earlier, out);
     });
+
     match due {
         Some(events) => numbers.push_tiles(events, next, out),
         None => timeline.copy(numbers.tiles, numbers.tile_bytes, 2, next, out),
@@ -238,6 +267,7 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
+    /// Starts a scan of the windows that end at `until`. It skips the events and the tiles after that time.
     #[inline(always)]
     pub(super) fn new(timeline: &'a Timeline<'a>, until: i64) -> Self {
         let mut rest = Numbers::new(timeline);
@@ -246,11 +276,13 @@ impl<'a> Scan<'a> {
         Scan { rest, summary: Summary::EMPTY }
     }
 
-    /// The summary of the events after this time, which is not later than that of the call before.
+    /// Extends the window back to `after`, and returns its summary. `after` must not be later than in the
+    /// previous call.
     #[inline(always)]
     pub(super) fn back_to(&mut self, after: i64) -> Summary {
         let Numbers { timeline, events, event_bytes, tiles, tile_bytes } = &mut self.rest;
         let mut summary = self.summary;
+
         while let Some((event, rest)) = events.split_at_checked(*event_bytes)
             && timeline.time(event) > after
         {
@@ -263,6 +295,7 @@ impl<'a> Scan<'a> {
             summary.merge(Summary::unpack(tile));
             *tiles = rest;
         }
+
         self.summary = summary;
         summary
     }

@@ -1,13 +1,17 @@
 //! Provenance of the values of `first`, `last` and `sequence`, by which an erasure finds them after their
 //! rows are gone (protocol rule 95).
 //!
-//! The *origin* of a value has a [`Tag`] for each entity of its row. A series that is *traced* keeps it with
-//! each sample, and a row that copies the value keeps it in a hidden column. For a sequence, that has the
-//! tags of all its events.
+//! These features copy a value out of one row, into a window state and from there into other rows. When an
+//! entity such as a card is erased, those copies have to go too.
+//!
+//! The provenance of a value is a list with a [`Tag`] for each entity of its row. A series (one part of a
+//! window state) that is *traced* keeps it with each sample, and a row that copies the value keeps it in a
+//! hidden column. For a sequence, that column has the tags of all its events.
 //!
 //! ```text
-//! origin   the tags (8 each)
-//! sample   the length of the origin (LEB128), the origin, the value; nothing once it is erased
+//! provenance   the tags (8 each)
+//! sample       the length of the provenance (LEB128), the provenance, the value;
+//!              nothing once it is erased
 //! ```
 
 use embergrid_base::row::{
@@ -27,13 +31,16 @@ use crate::expr::{Expr, Source, StepBudget};
 pub struct Tag(pub [u8; 8]);
 
 impl Tag {
-    /// The tag of a value of the entity `name`. An integer is spelled as an affinity is.
+    /// The tag of one value of the entity `name`. An integer is given in decimal digits, as in the affinity
+    /// of a key.
     pub fn of(name: &str, value: &[u8]) -> Tag {
+        // The length of the name keeps ("ab", "c") apart from ("a", "bc").
         let mut input = SmallVec::<[u8; 64]>::from_slice(&(name.len() as u32).to_le_bytes());
         input.extend_from_slice(name.as_bytes());
         input.extend_from_slice(value);
+
         let Digest(digest) = Digest::of(&input);
-        Tag(std::array::from_fn(|at| digest[at]))
+        Tag(std::array::from_fn(|index| digest[index]))
     }
 
     /// Like [`of`](Self::of), for a typed value.
@@ -45,7 +52,7 @@ impl Tag {
         }
     }
 
-    /// The tags of a packed origin.
+    /// The tags of a packed provenance.
     pub fn unpack(origin: &[u8]) -> impl Iterator<Item = Tag> {
         origin.as_chunks().0.iter().copied().map(Tag)
     }
@@ -67,7 +74,8 @@ impl EntityKind {
 
     /// The tag of a row's entity; none if that is null, or its expression fails.
     pub(crate) fn tag(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Option<Tag> {
-        // A budget of its own, so that the row's other expressions cannot cost a value its origin.
+        // The expression gets a step budget of its own, so that the row's other expressions cannot use it up
+        // and leave a value without provenance.
         let steps = StepBudget::for_row();
         let tag = self.value.with_scalar(&Source::row(row, key, &steps), |value| match value {
             Scalar::I64(number) => Some(Tag::of_key(&self.name, KeyRef::I64(number))),
@@ -79,28 +87,37 @@ impl EntityKind {
     }
 }
 
-/// The packed origin of a row.
+/// The packed provenance of the values of a row.
 pub(super) fn of_row(entities: &[EntityKind], row: &Source<'_>) -> SmallVec<[u8; 32]> {
     entities.iter().filter_map(|entity| entity.tag(row.as_row()?, row.key())).flat_map(|tag| tag.0).collect()
 }
 
-/// The origin and the value in the sample of a traced series; none if it is erased.
+/// Splits a sample of a traced series into its provenance and its value; `None` if it is erased.
 #[inline]
 pub(super) fn split(mut sample: &[u8]) -> Option<(&[u8], &[u8])> {
-    (!sample.is_empty()).then(|| (take_section(&mut sample), sample))
+    if sample.is_empty() {
+        return None;
+    }
+    let origin = take_section(&mut sample);
+    Some((origin, sample))
 }
 
 impl Event<'_> {
-    /// The tags in the origins of its values.
+    /// The tags in the provenance of all its values.
     pub fn tags(self, layout: &Layout) -> impl Iterator<Item = Tag> {
         let traced = layout.series.iter().zip(self.samples()).filter(|(series, _)| series.is_traced);
         traced.filter_map(|(_, sample)| split(sample?)).flat_map(|(origin, _)| Tag::unpack(origin))
     }
 }
 
-/// The sample of a traced series, or an empty one if its origin has an erased tag.
+/// Returns a sample of a traced series, or an empty one if its provenance has an erased tag.
 pub(super) fn unless_erased<'a>(sample: &'a [u8], is_erased: &mut dyn FnMut(Tag) -> bool) -> &'a [u8] {
-    if split(sample).is_some_and(|(origin, _)| Tag::unpack(origin).any(is_erased)) { &[] } else { sample }
+    if let Some((origin, _)) = split(sample)
+        && Tag::unpack(origin).any(is_erased)
+    {
+        return &[];
+    }
+    sample
 }
 
 /// Whether a feature copies the values of single events.
@@ -108,14 +125,15 @@ pub(crate) fn is_copy(feature: &Feature) -> bool {
     matches!(feature.aggregate, Aggregate::First | Aggregate::Last | Aggregate::Sequence)
 }
 
-/// Whether a feature copies texts. Of the map's own entity only those are traced: nearly every map has the
-/// `last` time or place, whose origins would be several times as long as the values.
+/// Whether a feature copies texts or bytes. In the windows of the map's own entity, only such features are
+/// traced: nearly every map has the `last` time or place, whose provenance would be several times as long as
+/// the value.
 pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
     is_copy(feature)
         && schema.named(&feature.name).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))
 }
 
-/// The hidden column for the origin of a feature's value.
+/// The hidden column for the provenance of a feature's value.
 pub(crate) fn origin_column(feature: &Feature) -> Column {
     Column::derived(format!("{ORIGIN_PREFIX}{}", feature.name), Kind::Bytes)
 }

@@ -1,5 +1,14 @@
 //! The compiled rolling features of a map: from a row to its event, and from a window state to the row's
 //! features.
+//!
+//! A write uses the [`Plan`] twice. [`Plan::event`] evaluates the features' expressions on the row, and packs
+//! the results as an [`Event`]. [`Plan::features`] reads the aggregates from the *window state*, the packed
+//! summary of the earlier events of the row's entity.
+//!
+//! Features over the same value share a *series* of the window state, and an event has one *sample* for each
+//! series. Series are ordered by the schema that added them. The newest may still await their backfill, so
+//! reads take the number of leading series that are `ready`. A *retired* feature was removed from the
+//! definition, and keeps only its column.
 
 use std::{ops::Range, sync::Arc};
 
@@ -22,7 +31,8 @@ use super::{
 };
 use crate::expr::{Expr, Predicate, Source};
 
-/// The earliest event time, the year 1: sums and differences of times and windows cannot overflow.
+/// The earliest event time, the year 1. The bound keeps sums and differences of times and windows from
+/// overflowing.
 const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
 
 /// The rolling features of a map, compiled for one schema.
@@ -39,21 +49,24 @@ pub struct Plan {
     /// The column of the time at which the row was admitted.
     pub admitted: usize,
     pub(super) series: Vec<SeriesPlan>,
-    /// The columns of the active features, and then those of retired ones, each followed by that of its
-    /// origin.
+    /// The columns of the active features, and then those of retired ones. Each is followed by the column of
+    /// its provenance, if it has one.
     pub(crate) columns: Vec<usize>,
+    /// The treatment of events whose time is in the future.
     pub(super) future: FutureEvents,
-    /// The entities that the [origins](origin) of its values name.
+    /// The kinds of entity that the [provenance](origin) of a copied value names.
     pub(super) entities: Vec<EntityKind>,
 }
 
+/// The expressions that feed one series, and the features that are read from it.
 #[derive(Debug)]
 pub(super) struct SeriesPlan {
     /// The schema that added it. Series are in this order.
     pub(super) since: SchemaId,
     pub(super) kind: SeriesKind,
-    /// Several only for a sequence.
+    /// The aggregated values: none for a plain count, and several only for a sequence.
     pub(super) of: Vec<Expr>,
+    /// The `where` of its features. The series skips the events that do not satisfy it.
     pub(super) condition: Option<Predicate>,
     /// The number of a window's newest events that a quantile reads.
     pub(super) keep: usize,
@@ -61,10 +74,11 @@ pub(super) struct SeriesPlan {
     pub(super) features: Vec<FeaturePlan>,
 }
 
+/// One active feature: an aggregate over a window, and the column that receives it.
 #[derive(Debug)]
 pub(super) struct FeaturePlan {
     pub(super) column: usize,
-    /// The column of its value's [origin].
+    /// The hidden column for the [provenance](origin) of its value, if it has one.
     pub(super) origin: Option<usize>,
     pub(super) kind: Kind,
     /// None counts the events, whatever their values.
@@ -125,13 +139,16 @@ impl Plan {
         if is_future(time, now) {
             return Some(Untimely::Future);
         }
+
         let state = state.at(time.0);
         let late_ms = state.newest()?.saturating_sub(time.0);
-        (late_ms > 0).then_some(if late_ms > state.lateness_ms(&self.layout) {
-            Untimely::TooLate
+        if late_ms > state.lateness_ms(&self.layout) {
+            Some(Untimely::TooLate)
+        } else if late_ms > 0 {
+            Some(Untimely::Late)
         } else {
-            Untimely::Late
-        })
+            None
+        }
     }
 
     /// The time at which an event counts, given the one that it states and partition time.
@@ -140,21 +157,23 @@ impl Plan {
     /// `invalid` for a time before the year 1, and for one in the future unless the map takes it as now.
     pub fn event_time(&self, stated: Timestamp, now: Timestamp) -> Result<Timestamp> {
         let column = &self.schema.columns()[self.time].name;
-        match (self.untimely(WindowState::default(), stated, now), self.future) {
-            (Some(_), FutureEvents::Now) => Ok(now),
-            (Some(_), FutureEvents::Refuse) => Err(Error::invalid(format!(
-                "`{column}` is {stated}, in the future: the cluster's clock says {now}"
-            ))
-            .hint("check the writer's clock and time zone, or write `future = \"now\"` under [rolling]")),
-            (None, _) if stated < EARLIEST => {
-                Err(Error::invalid(format!("`{column}` is {stated}, before the year 1")))
-            }
-            (None, _) => Ok(stated),
+        if is_future(stated, now) {
+            return match self.future {
+                FutureEvents::Now => Ok(now),
+                FutureEvents::Refuse => Err(Error::invalid(format!(
+                    "`{column}` is {stated}, in the future: the cluster's clock says {now}"
+                ))
+                .hint("check the writer's clock and time zone, or write `future = \"now\"` under [rolling]")),
+            };
         }
+        if stated < EARLIEST {
+            return Err(Error::invalid(format!("`{column}` is {stated}, before the year 1")));
+        }
+        Ok(stated)
     }
 
-    /// The time that features "as of now" are read at: an event that is a little ahead of the clock is
-    /// included.
+    /// The time at which features "as of now" are read. It is later than `now` if the entity has an event
+    /// that is a little ahead of the clock, so that the event is included.
     pub fn present(state: WindowState<'_>, now: Timestamp) -> Timestamp {
         state.newest().map_or(now, |newest| now.max(Timestamp(newest)))
     }
@@ -189,6 +208,7 @@ impl Plan {
         Ok(is_taken.then_some(event))
     }
 
+    /// Packs an event with samples for the series in `taken`. The other series skip it.
     fn pack_event(
         &self,
         row: &Source<'_>,
@@ -200,21 +220,29 @@ impl Plan {
         let mut event = Vec::with_capacity(9 + 10 * self.series.len());
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
-        (0..taken.start).for_each(|_| push_sample(&mut event, None));
+
+        // The series before the range need an explicit skip. Those after it skip an event that ends early.
+        for _ in 0..taken.start {
+            push_sample(&mut event, None);
+        }
+
+        // The row's provenance is computed at most once, for the first series that stores it.
         let mut packed_origin = None;
         for (series, packing) in self.series.iter().zip(&self.layout.series).take(taken.end).skip(taken.start)
         {
-            let origin = match packing.is_traced {
-                true => {
-                    Some(packed_origin.get_or_insert_with(|| origin::of_row(&self.entities, row)).as_slice())
-                }
-                false => None,
+            let origin = if packing.is_traced {
+                Some(packed_origin.get_or_insert_with(|| origin::of_row(&self.entities, row)).as_slice())
+            } else {
+                None
             };
-            series.sample(row, origin, packing.is_of_labels, &mut event, failed).map_err(|error| {
-                let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
-                let column = of_values.unwrap_or(&series.features[0]).column;
-                error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
-            })?;
+            if let Err(error) = series.sample(row, origin, packing.is_of_labels, &mut event, failed) {
+                // Prefer to name a feature that reads the value over a plain count that shares its series.
+                let reads_value = series.features.iter().find(|feature| feature.aggregate.is_some());
+                let column = reads_value.unwrap_or(&series.features[0]).column;
+                return Err(
+                    error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
+                );
+            }
         }
         Ok(event)
     }
@@ -243,12 +271,11 @@ impl Plan {
     /// longer keeps individually (protocol rule 94).
     #[cold]
     pub fn lacks_labels(&self, state: WindowState<'_>, ready: usize, Timestamp(until): Timestamp) -> bool {
-        self.series.iter().zip(state.at(until).timelines(&self.layout)).take(ready).any(
-            |(series, timeline)| {
-                timeline.series.is_of_labels
-                    && ledger::read(series, &timeline, until, None, &mut Features::default())
-            },
-        )
+        let timelines = state.at(until).timelines(&self.layout);
+        self.series.iter().zip(timelines).take(ready).any(|(series, timeline)| {
+            timeline.series.is_of_labels
+                && ledger::read(series, &timeline, until, None, &mut Features::default())
+        })
     }
 
     /// The [`features`](Plan::features) of an event, and the window state with the event
@@ -264,8 +291,10 @@ impl Plan {
         debug_assert_eq!(*layout, *self.layout);
         let until = event.time();
         let mut features = Features::with_capacity(self.columns.len());
-        let mut unread =
-            self.series.iter().take(if self.is_in_time(state.at(until), until) { ready } else { 0 });
+
+        // An event that is too late gets no features, but is still folded in.
+        let readable = if self.is_in_time(state.at(until), until) { ready } else { 0 };
+        let mut unread = self.series.iter().take(readable);
         let folded = state.visit_and_fold(layout, event, &mut |timeline| {
             if let Some(series) = unread.next() {
                 series.read(timeline, until, Some(row), &mut features);
@@ -274,6 +303,7 @@ impl Plan {
         (features, folded)
     }
 
+    /// Whether an event at this time gets features: it is behind the newest one by no more than the lateness.
     fn is_in_time(&self, state: WindowState<'_>, time: i64) -> bool {
         state.newest().is_none_or(|newest| newest - time <= state.lateness_ms(&self.layout))
     }
@@ -283,7 +313,7 @@ impl Plan {
         let mut columns = self.columns_of(0..ready).peekable();
         !row.is_null(self.created)
             && columns.peek().is_some()
-            && columns.all(|at| row.is_null(at) && row.lacks(at))
+            && columns.all(|column| row.is_null(column) && row.lacks(column))
     }
 
     /// The columns of all features, retired ones included.
@@ -291,7 +321,7 @@ impl Plan {
         self.columns.iter().copied()
     }
 
-    /// The columns of its active features with these names, and of their origins.
+    /// The columns of its active features with these names, and those of their provenance.
     pub fn columns_named(&self, names: &[String]) -> Vec<usize> {
         let features = self.series.iter().flat_map(|series| &series.features);
         features
@@ -300,14 +330,16 @@ impl Plan {
             .collect()
     }
 
-    /// The columns of the origins of its active features.
+    /// The columns that hold the provenance of its active features.
     pub fn origin_columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.series.iter().flat_map(|series| &series.features).filter_map(|feature| feature.origin)
     }
 
-    /// The columns that those origins are computed from.
+    /// The columns that the provenance is computed from; none if no feature stores it.
     pub(crate) fn origin_inputs(&self) -> impl Iterator<Item = usize> + '_ {
-        self.origin_columns().take(1).flat_map(|_| &self.entities).flat_map(EntityKind::columns)
+        let has_origins = self.origin_columns().next().is_some();
+        let entities: &[EntityKind] = if has_origins { &self.entities } else { &[] };
+        entities.iter().flat_map(EntityKind::columns)
     }
 
     /// The columns of the features that have a `where`.
@@ -322,13 +354,13 @@ impl Plan {
         series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns)
     }
 
-    /// The columns that the feature in `column` is computed from, beside entity and time. None for any other
-    /// column.
+    /// The columns that the feature in `column` is computed from, besides entity and time. It is empty if
+    /// `column` is not that of a feature.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
-        let computes = move |series: &&SeriesPlan| {
-            series.features.iter().flat_map(FeaturePlan::columns).any(|at| at == column)
+        let fills_column = move |series: &&SeriesPlan| {
+            series.features.iter().flat_map(FeaturePlan::columns).any(|filled| filled == column)
         };
-        self.series.iter().filter(computes).flat_map(SeriesPlan::inputs)
+        self.series.iter().filter(fills_column).flat_map(SeriesPlan::inputs)
     }
 
     /// The columns that its features aggregate or select by, with repeats.
@@ -336,10 +368,10 @@ impl Plan {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 
-    /// Whether a row lacks a column that the feature in `column` is computed from. So do its predecessors,
-    /// and a backfill would take their missing values for nulls.
+    /// Whether a row lacks a column that the feature in `column` is computed from. If so, the earlier rows
+    /// lack it too, and a backfill would take their missing values for nulls.
     pub fn lacks_sources(&self, row: RowRef<'_>, column: usize) -> bool {
-        self.sources(column).any(|at| row.lacks(at))
+        self.sources(column).any(|input| row.lacks(input))
     }
 
     /// The number of series that were added up to this schema.
@@ -361,25 +393,32 @@ impl Plan {
         })
     }
 
-    /// Whether all features are retired: then a write is no event.
+    /// Whether all features are retired, so that a write produces no event.
     pub fn is_retired(&self) -> bool {
         self.series.iter().all(|series| series.features.is_empty())
     }
 }
 
 impl SeriesPlan {
-    /// Whether a row satisfies `where`. Exhausted steps are an error, because all series share them.
+    /// Whether a row satisfies `where`.
+    ///
+    /// If the condition fails, as on a division by zero, the row is not selected and `failed` gets the column
+    /// of each feature. Running out of evaluation steps is an error instead, because all series share them.
     fn selects(&self, row: &Source<'_>, failed: &mut dyn FnMut(usize)) -> Result<bool> {
-        match self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row)) {
+        let Some(condition) = &self.condition else { return Ok(true) };
+        match condition.matches(row) {
             Err(_) if !row.steps().is_exhausted() => {
-                self.features.iter().for_each(|feature| failed(feature.column));
+                for feature in &self.features {
+                    failed(feature.column);
+                }
                 Ok(false)
             }
             selected => selected,
         }
     }
 
-    /// Appends what this series takes from a row. A traced series is given the row's origin.
+    /// Appends to `event` what this series takes from a row. `origin` is the row's packed provenance, if the
+    /// series stores it.
     fn sample(
         &self,
         row: &Source<'_>,
@@ -392,11 +431,13 @@ impl SeriesPlan {
             push_sample(event, None);
             return Ok(());
         }
+
         match (self.kind, self.of.first()) {
             (SeriesKind::Sequence { .. }, _) => return self.sample_elements(row, origin, event),
-            (_, Some(of)) => return self.sample_value(of, row, origin, is_label, event),
+            (_, Some(expr)) => return self.sample_value(expr, row, origin, is_label, event),
             // A series of numbers may go on counting events after the features of its values are retired.
             (SeriesKind::Numbers, None) => push_sample(event, Some(&f64::NAN.to_le_bytes())),
+            // A decayed count is kept as a series in which every event has the number 1.
             (SeriesKind::Decayed { .. }, None) => push_sample(event, Some(&1_f64.to_le_bytes())),
             (_, None) => push_sample(event, Some(&[])),
         }
@@ -409,8 +450,8 @@ impl SeriesPlan {
         if let Some(origin) = origin {
             push_section(&mut sample, |sample| sample.extend_from_slice(origin));
         }
-        for of in &self.of {
-            sample.extend(of.with_scalar(row, sequence::element)?);
+        for expr in &self.of {
+            sample.extend(expr.with_scalar(row, sequence::element)?);
         }
         push_sample(event, Some(&sample));
         Ok(())
@@ -420,22 +461,23 @@ impl SeriesPlan {
     #[inline(always)]
     fn sample_value(
         &self,
-        of: &Expr,
+        expr: &Expr,
         row: &Source<'_>,
         origin: Option<&[u8]>,
         is_label: bool,
         event: &mut Vec<u8>,
     ) -> Result<()> {
         let mut too_long = None;
-        of.with_scalar(row, |value| match self.kind {
+        expr.with_scalar(row, |value| match self.kind {
             SeriesKind::Decayed { .. } if number(value).is_nan() => push_sample(event, None),
             SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
                 push_sample(event, Some(&number(value).to_le_bytes()))
             }
-            SeriesKind::Set => push_sample(
-                event,
-                values::pack(value, |packed| packed.map(set::sample)).as_ref().map(|hash| &hash[..]),
-            ),
+            SeriesKind::Set => {
+                let hash = values::pack(value, |packed| packed.map(set::sample));
+                push_sample(event, hash.as_ref().map(|hash| &hash[..]));
+            }
+            // `first` and `last` copy the value.
             _ => values::pack(
                 value,
                 #[inline(always)]
@@ -449,16 +491,19 @@ impl SeriesPlan {
                 },
             ),
         })?;
+
         let Some(bytes) = too_long else { return Ok(()) };
         if is_label && origin.is_some() {
-            // The value is missing, like an erased one. A refusal would let a payer prevent the chargeback.
+            // Refusing the label would let a payer prevent a chargeback by paying with an overlong value. The
+            // label is accepted, and its value is missing, like an erased one.
             push_sample(event, Some(&[]));
             return Ok(());
         }
-        Err(Error::invalid(format!("in `{}` a value has {bytes} bytes", of.text()))
+        Err(Error::invalid(format!("in `{}` a value has {bytes} bytes", expr.text()))
             .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")))
     }
 
+    /// Adds the features of this series to `out`, for windows that end at `until`. Missing ones are left out.
     #[inline]
     fn read<'a>(
         &self,
@@ -467,11 +512,16 @@ impl SeriesPlan {
         row: Option<&Source<'_>>,
         out: &mut Features<'a>,
     ) {
+        if timeline.series.is_of_labels {
+            ledger::read(self, timeline, until, row, out);
+            return;
+        }
+
         let windows =
             self.features.iter().map(|feature| (feature, Window { after: until - feature.window_ms, until }));
         match self.kind {
-            _ if timeline.series.is_of_labels => _ = ledger::read(self, timeline, until, row, out),
             SeriesKind::Times | SeriesKind::Numbers => {
+                // The features are ordered by the length of their windows, so one scan serves them all.
                 let mut scan = Scan::new(timeline, until);
                 for (feature, window) in windows {
                     if let Arguments::Quantile(q) = feature.arguments {
@@ -489,7 +539,9 @@ impl SeriesPlan {
                 }
             }
             SeriesKind::Sequence { n } => {
-                windows.for_each(|(feature, window)| sequence::read(feature, n, timeline, window, out))
+                for (feature, window) in windows {
+                    sequence::read(feature, n, timeline, window, out);
+                }
             }
             SeriesKind::First | SeriesKind::Last => {
                 for (feature, window) in windows {
@@ -510,17 +562,17 @@ impl SeriesPlan {
         }
     }
 
-    /// The value of `unseen` for a row, given whether the window `lacks` a sample.
+    /// The value of `unseen` for a row; `None` if it is unknown. `lacks` says whether the window lacks the
+    /// hash of the row's value.
     pub(super) fn is_unseen(
         &self,
         row: &Source<'_>,
         lacks: impl FnOnce(&[u8]) -> Option<bool>,
     ) -> Option<Scalar<'static>> {
-        match self
-            .of
-            .first()?
-            .with_known_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?
-        {
+        let expr = self.of.first()?;
+        let sample =
+            expr.with_known_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?;
+        match sample {
             Some(sample) => lacks(&sample).map(Scalar::Bool),
             None => Some(Scalar::Null),
         }
@@ -538,13 +590,13 @@ impl FeaturePlan {
         }
     }
 
-    /// The feature's column, and that of its origin.
+    /// The feature's column, followed by that of its provenance, if it has one.
     pub(super) fn columns(&self) -> impl Iterator<Item = usize> {
         std::iter::once(self.column).chain(self.origin)
     }
 
-    /// Adds the value of `first` or `last` with its origin, given the sample that the window has. An erased
-    /// one is missing.
+    /// Adds the value of `first` or `last` and its provenance to `out`, given the sample that the window has.
+    /// An empty window gives null, and an erased value is missing.
     #[inline(always)]
     pub(super) fn push_copy<'a>(&self, sample: Option<&'a [u8]>, is_traced: bool, out: &mut Features<'a>) {
         let (origin, value) = match sample {
@@ -554,10 +606,9 @@ impl FeaturePlan {
             }
             untraced => (Scalar::Null, untraced),
         };
-        out.push(
-            self.column,
-            value.and_then(|value| values::unpack(value, self.kind)).unwrap_or(Scalar::Null),
-        );
+
+        let value = value.and_then(|value| values::unpack(value, self.kind));
+        out.push(self.column, value.unwrap_or(Scalar::Null));
         if let Some(column) = self.origin {
             out.push(column, origin);
         }
@@ -566,15 +617,16 @@ impl FeaturePlan {
     /// The feature's value for the numbers of its window; `None` for null.
     #[inline(always)]
     fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
-        let extreme = |number: f64| (summary.count > 0.0).then(|| self.extreme(number));
         match self.aggregate {
             None => Some(Scalar::I64(summary.events as i64)),
             Some(Aggregate::Count) => Some(Scalar::I64(summary.count as i64)),
             Some(Aggregate::Sum) => Some(Scalar::F64(summary.sum)),
             Some(Aggregate::Mean) => summary.mean().map(Scalar::F64),
             Some(Aggregate::Stddev) => summary.stddev().map(Scalar::F64),
-            Some(Aggregate::Min) => extreme(summary.min),
-            Some(Aggregate::Max) => extreme(summary.max),
+            Some(Aggregate::Min) if summary.count > 0.0 => Some(self.extreme(summary.min)),
+            Some(Aggregate::Max) if summary.count > 0.0 => Some(self.extreme(summary.max)),
+            Some(Aggregate::Min | Aggregate::Max) => None,
+            // These are not read from a summary.
             Some(
                 Aggregate::Distinct
                 | Aggregate::Unseen
@@ -587,7 +639,7 @@ impl FeaturePlan {
     }
 }
 
-/// A value in a series of numbers. Texts are only counted.
+/// A value as a series of numbers stores it. Null is NaN. A text can only be counted, so it is stored as 0.
 fn number(value: Scalar<'_>) -> f64 {
     if value.is_null() { f64::NAN } else { value.as_f64().unwrap_or(0.0) }
 }

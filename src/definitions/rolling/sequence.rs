@@ -1,8 +1,9 @@
-//! Series for sequence: the values of each event as `f32`, packed as in [`values`].
+//! The series for `sequence`, a feature whose value is a vector with the values of a window's newest `n`
+//! events. Each event's values are stored as `f32`, packed as in [`values`].
 //!
-//! It keeps the events that a late one can fall between, and `n` before those. If they are too many, a *gap*
-//! takes the place of the oldest. A sequence that reaches the gap is missing: it is never shortened, or
-//! filled with other events.
+//! A late event needs the `n` events before its own time. So the series keeps all events that a late one can
+//! still fall between, and `n` before those. If they are too many, a *gap* marker takes the place of the
+//! oldest. A sequence that reaches the gap is missing: it is never shortened, or filled with other events.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -18,8 +19,8 @@ use super::{
     values,
 };
 
-/// The last sample of a series that has dropped events up to this sample's time. That of an event is longer,
-/// or empty once erased.
+/// The marker that ends a series which has dropped events up to the marker's time. It cannot be mistaken for
+/// the sample of an event, which is longer, or empty once erased.
 const GAP: &[u8] = &[0];
 
 /// A value as a packed element. Null is NaN, and all NaN have the same bits.
@@ -32,7 +33,8 @@ pub(super) fn max_events(timeline: &Timeline<'_>, n: usize) -> usize {
     timeline.max_exact() + n
 }
 
-/// Appends the series as `next` packs it, with the sample in it.
+/// Appends the series in `timeline` to `out`, with the sample added. The result is packed for the newest time
+/// and the lateness of `next`.
 pub(super) fn fold<'a>(
     n: usize,
     timeline: &Timeline<'a>,
@@ -43,16 +45,22 @@ pub(super) fn fold<'a>(
     let mut rest = timeline.bytes;
     let mut kept = 0;
     let mut settled = 0;
-    // No window ends before a settled event, so none needs more than `n` of those.
+
+    // An event is settled once no late event can precede it. No window ends before a settled event, so none
+    // needs more than `n` of those.
     while settled < n
         && let Some(event) = values::take_merged(timeline, &mut rest, &mut sample, next.floor())
     {
         if event.value == GAP || kept == max_events(next, n) {
-            return values::push(Sample { value: GAP, ..event }, next, out);
+            values::push(Sample { value: GAP, ..event }, next, out);
+            return;
         }
+
         values::push(event, next, out);
         kept += 1;
-        settled += usize::from(event.time <= next.settled() || Mutant::SequencesIgnoreLateness.is_on());
+        if event.time <= next.settled() || Mutant::SequencesIgnoreLateness.is_on() {
+            settled += 1;
+        }
     }
 }
 
@@ -62,19 +70,24 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&
     let mut rest = timeline.bytes;
     let mut samples = Vec::with_capacity(n);
     while samples.len() < n
-        && let Some(event) = values::take(timeline, &mut rest).filter(|event| event.time > window.after)
+        && let Some(event) = values::take(timeline, &mut rest)
+        && event.time > window.after
     {
         if event.value == GAP {
             return None;
         }
-        samples.extend((event.time <= window.until).then_some(event.value));
+        if event.time <= window.until {
+            samples.push(event.value);
+        }
     }
     Some(samples)
 }
 
-/// The elements of a sequence of `bytes` bytes, oldest first and padded at the front, and its origin: each
-/// tag of its events once. None if one of those is erased.
+/// Builds a vector of `bytes` bytes from samples that are given newest first. Returns its elements, oldest
+/// first and padded at the front, and its provenance, which has each tag of its events once. `None` if one of
+/// the samples is erased.
 fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Option<(Vec<u8>, Vec<u8>)> {
+    // Begin with only padding, and overwrite it from the end.
     let mut elements = pad.to_le_bytes().repeat(bytes / size_of::<f32>());
     let mut free = &mut elements[..];
     let mut tags = Vec::new();
@@ -84,13 +97,14 @@ fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Optio
         free.split_off_mut(start..)?.copy_from_slice(values);
         tags.extend(Tag::unpack(origin));
     }
+
     tags.sort_unstable();
     tags.dedup();
     Some((elements, tags.into_iter().flat_map(|tag| tag.0).collect()))
 }
 
-/// Adds the sequence of a window with its origin, unless it is missing. With fewer than `n` events and no
-/// `pad` it is null.
+/// Adds the sequence of a window and its provenance to `out`, unless it is missing. With fewer than `n`
+/// events and no `pad` it is null.
 pub(super) fn read(
     feature: &FeaturePlan,
     n: usize,
@@ -99,13 +113,18 @@ pub(super) fn read(
     out: &mut Features<'_>,
 ) {
     let Some(samples) = newest(timeline, window, n) else { return };
+
     let pad = match feature.arguments {
         Arguments::Sequence { pad: Some(pad), .. } => Some(f64::from(pad) as f32),
         _ => None,
     };
     if samples.len() < n && pad.is_none() {
-        return feature.columns().for_each(|column| out.push(column, Scalar::Null));
+        for column in feature.columns() {
+            out.push(column, Scalar::Null);
+        }
+        return;
     }
+
     let is_traced = timeline.series.is_traced;
     let bytes = feature.kind.fixed_bytes().unwrap_or(0);
     if let Some((elements, origin)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {

@@ -1,15 +1,22 @@
-//! The format that all kinds of series share: items in the order of their event times, newest first.
+//! The format that the series of a window state share: items in the order of their event times, newest first.
 //!
-//! Of equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of
-//! its time; the others follow from the entity's newest time, so that items are copied as they are when that
-//! time moves on.
+//! A window state summarises the events of one entity, with a *series* for each aggregated value. Of items
+//! with equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of
+//! its time. The high bytes follow from the entity's newest time, so items can be copied unchanged when that
+//! time advances.
+//!
+//! Two times bound what a series has to keep. An event may be behind the newest by up to the *lateness* and
+//! still get features, so no window ends before the [settled](Timeline::settled) time. The longest window
+//! before that begins at the [floor](Timeline::floor), and older items are dropped.
 
 use super::layout::Series;
 
-/// At least so many of the newest events are kept one by one while a late event can still fall between them.
+/// At least this many of the newest events are kept one by one while a late event can still fall between
+/// them.
 pub(super) const EXACT_RECENT_EVENTS: usize = 256;
 
-/// The bytes of one series of one window state.
+/// The bytes of one series of one window state, and what is needed to decode them. A timeline without bytes,
+/// usually called `next`, describes how a new window state is to be packed.
 #[derive(Clone, Copy)]
 pub(super) struct Timeline<'a> {
     pub(super) series: &'a Series,
@@ -24,7 +31,7 @@ pub(super) struct Timeline<'a> {
     pub(super) is_wide: bool,
 }
 
-/// An event as one series takes it.
+/// An event as one series takes it: its time, and the packed value that the series aggregates.
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
     pub(super) time: i64,
@@ -47,8 +54,10 @@ impl Window {
 impl<'a> Timeline<'a> {
     pub(super) fn new(series: &'a Series, bytes: &'a [u8], newest: i64, lateness_ms: i64) -> Self {
         let reach_ms = series.reach_ms(lateness_ms);
-        // With a bit to spare for a tile that begins before the reach.
-        Timeline { series, bytes, newest, lateness_ms, reach_ms, is_wide: reach_ms > i64::from(i32::MAX) }
+        // Four bytes hold ages up to `u32::MAX`. One bit is left spare, for a tile (a summary of several
+        // events) that begins before the floor.
+        let is_wide = reach_ms > i64::from(i32::MAX);
+        Timeline { series, bytes, newest, lateness_ms, reach_ms, is_wide }
     }
 
     /// The latest time that no window holds any more.
@@ -61,24 +70,24 @@ impl<'a> Timeline<'a> {
         self.newest - self.lateness_ms
     }
 
-    /// The longest span of events up to this time that may be treated as one.
+    /// The longest time that a tile ending at `last` may span, in milliseconds.
     pub(super) fn tile_ms(&self, last: i64) -> i64 {
         self.series.tile_ms(self.newest - last, self.lateness_ms)
     }
 
-    /// The most events that are kept one by one.
+    /// The maximum number of events that are kept one by one.
     pub(super) fn max_exact(&self) -> usize {
         self.series.keep.max(EXACT_RECENT_EVENTS)
     }
 
-    /// Whether the `rank`-th newest event, counted from 0, is kept as it is.
+    /// Whether the `rank`-th newest event, counted from 0, must be kept individually.
     pub(super) fn is_exact(&self, rank: usize, time: i64) -> bool {
         rank < self.series.keep || (rank < self.max_exact() && time > self.settled())
     }
 
     /// The length of a packed time.
     pub(super) fn time_bytes(&self) -> usize {
-        4 + usize::from(self.is_wide)
+        if self.is_wide { 5 } else { 4 }
     }
 
     /// The time that an item begins with.
@@ -87,6 +96,7 @@ impl<'a> Timeline<'a> {
         unpack_time(item, self.is_wide, self.newest)
     }
 
+    /// Appends the low bytes of a time.
     #[inline]
     pub(super) fn push_time(&self, time: i64, out: &mut Vec<u8>) {
         out.extend_from_slice(&(time as u32).to_le_bytes());
@@ -132,11 +142,14 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// Copies items whose times change their width, as after a change of the lateness.
     #[cold]
     fn convert(&self, items: &[u8], stride: usize, times: usize, next: &Timeline<'_>, out: &mut Vec<u8>) {
         for item in items.chunks_exact(stride) {
             let (head, rest) = item.split_at(times * self.time_bytes());
-            head.chunks_exact(self.time_bytes()).for_each(|time| next.push_time(self.time(time), out));
+            for time in head.chunks_exact(self.time_bytes()) {
+                next.push_time(self.time(time), out);
+            }
             out.extend_from_slice(rest);
         }
     }
@@ -145,6 +158,8 @@ impl<'a> Timeline<'a> {
 /// The time that an item begins with, in a window state with this newest time.
 #[inline(always)]
 pub(super) fn unpack_time(item: &[u8], is_wide: bool, newest: i64) -> i64 {
+    // No item is later than `newest`, so the difference of the low bytes, modulo their range, is the item's
+    // age.
     let age = match *item {
         [a, b, c, d, e, ..] if is_wide => {
             newest.wrapping_sub(i64::from_le_bytes([a, b, c, d, e, 0, 0, 0])) & ((1 << 40) - 1)
@@ -155,7 +170,7 @@ pub(super) fn unpack_time(item: &[u8], is_wide: bool, newest: i64) -> i64 {
     newest.wrapping_sub(age)
 }
 
-/// Appends a value. Most are numbers, which need no call to copy them.
+/// Appends a value. Most are numbers of 8 bytes, whose fixed length avoids a call of `memcpy`.
 #[inline(always)]
 pub(super) fn push_value(value: &[u8], out: &mut Vec<u8>) {
     match <[u8; 8]>::try_from(value) {
@@ -164,21 +179,25 @@ pub(super) fn push_value(value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends what `write` appends, behind its length as a LEB128 number.
+/// Appends a *section*: the bytes that `write` appends, prefixed with their length as a LEB128 number.
 #[inline(always)]
 pub(super) fn push_section(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let mut at = out.len();
+    // The length is not known yet. One byte is reserved for it, which is enough below 128.
+    let mut length_offset = out.len();
     out.push(0);
     write(out);
-    let mut length = out.len() - at - 1;
+
+    // A greater length inserts its low groups of 7 bits before the reserved byte.
+    let mut length = out.len() - length_offset - 1;
     while length >= 0x80 {
-        out.insert(at, length as u8 | 0x80);
-        (at, length) = (at + 1, length >> 7);
+        out.insert(length_offset, length as u8 | 0x80);
+        length_offset += 1;
+        length >>= 7;
     }
-    out[at] = length as u8;
+    out[length_offset] = length as u8;
 }
 
-/// Takes the first section off `bytes`; an empty one if there is none.
+/// Takes the first length-prefixed section off `bytes`; an empty one if there is none.
 #[inline(always)]
 pub(super) fn take_section<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let mut length = 0;

@@ -1,7 +1,9 @@
-//! Series for first and last: packed values, each behind its time and its length (LEB128).
+//! The series for `first` and `last`: the values of an entity's events, newest first. Each is packed as its
+//! time, its length (LEB128) and its bytes.
 //!
-//! Beyond the events that are kept exactly, a value is dropped if its neighbours are no further apart than a
-//! tile.
+//! The series keeps only the values that a window can begin or end with. The newest events are kept exactly.
+//! Older ones are thinned out: a value is dropped if its neighbours are no further apart than
+//! [`Timeline::tile_ms`], the step in which the old edge of a window may move.
 
 use std::cmp::Ordering;
 
@@ -14,13 +16,14 @@ use super::{
     timeline::{Sample, Timeline, Window, push_section, push_value, take_section},
 };
 
-/// Calls `with` on the packed value; on none for null and NaN.
+/// Packs a value and passes its bytes to `with`, which avoids an allocation. Null and NaN are passed as
+/// `None`.
 #[inline(always)]
 pub(super) fn pack<T>(value: Scalar<'_>, with: impl FnOnce(Option<&[u8]>) -> T) -> T {
     match value {
         Scalar::Bool(flag) => with(Some(&[u8::from(flag)])),
         Scalar::I64(number) | Scalar::Timestamp(Timestamp(number)) => with(Some(&number.to_le_bytes())),
-        // -0.0 and 0.0 are one value.
+        // Adding 0.0 turns -0.0 into 0.0, so that both are one value.
         Scalar::F64(number) if !number.is_nan() => with(Some(&(number + 0.0).to_le_bytes())),
         Scalar::Str(text) => with(Some(text.as_bytes())),
         Scalar::Bytes(bytes) => with(Some(bytes)),
@@ -67,7 +70,8 @@ pub(super) fn find<'a>(timeline: &Timeline<'a>, window: Window) -> Option<&'a [u
     found
 }
 
-/// Appends the series as `next` packs it, with the sample in it.
+/// Appends the series in `timeline` to `out`, with the sample added. The result is packed for the newest time
+/// and the lateness of `next`.
 pub(super) fn fold<'a>(
     timeline: &Timeline<'a>,
     next: &Timeline<'_>,
@@ -77,28 +81,37 @@ pub(super) fn fold<'a>(
     let kind = next.series.kind;
     let mut rest = timeline.bytes;
     let mut older = take_merged(timeline, &mut rest, &mut sample, next.floor());
+    // The number of values that were kept so far, and the time of the last of them.
     let mut rank = 0;
-    let mut newer = next.newest;
-    while let Some(present @ Sample { time, .. }) = older {
-        if kind == SeriesKind::Last && time <= next.settled() {
-            // No window can end before this value.
-            return push(present, next, out);
+    let mut newer_time = next.newest;
+
+    while let Some(current) = older {
+        if kind == SeriesKind::Last && current.time <= next.settled() {
+            // No window can end before this value, so no older one can be its last.
+            push(current, next, out);
+            return;
         }
+
         older = take_merged(timeline, &mut rest, &mut sample, next.floor());
-        // Of equal times, only the first can begin a window.
-        let is_redundant = older.is_some_and(|older| {
-            (kind == SeriesKind::First && older.time == time)
-                || (!next.is_exact(rank, time) && newer - older.time <= next.tile_ms(newer))
-        });
-        if !is_redundant {
-            push(present, next, out);
-            (rank, newer) = (rank + 1, time);
+        if let Some(older) = older {
+            // Of equal times, only the value that was admitted first can begin a window.
+            if kind == SeriesKind::First && older.time == current.time {
+                continue;
+            }
+            // The neighbours are close enough to stand in for this value.
+            if !next.is_exact(rank, current.time) && newer_time - older.time <= next.tile_ms(newer_time) {
+                continue;
+            }
         }
+
+        push(current, next, out);
+        rank += 1;
+        newer_time = current.time;
     }
 }
 
-/// Appends a traced series without the values whose origins have an erased tag. Their times stay, so no other
-/// value takes their place.
+/// Appends a traced series, whose samples begin with their provenance, without the values that came from an
+/// erased entity. Their times stay, so no other value takes their place.
 pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> bool, out: &mut Vec<u8>) {
     let mut rest = timeline.bytes;
     while let Some(Sample { time, value }) = take(timeline, &mut rest) {
@@ -106,7 +119,8 @@ pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> b
     }
 }
 
-/// Takes the newest of a new sample and the packed ones that are later than `floor`.
+/// One step of merging a `new` sample into the packed ones: takes whichever comes next, newest first. Packed
+/// samples end at `floor`.
 #[inline(always)]
 pub(super) fn take_merged<'a>(
     timeline: &Timeline<'_>,
@@ -114,6 +128,7 @@ pub(super) fn take_merged<'a>(
     new: &mut Option<Sample<'a>>,
     floor: i64,
 ) -> Option<Sample<'a>> {
+    // At equal times the new sample comes first, unless the series sorts ties and its value is less.
     let is_newest = |new: &mut Sample<'a>| {
         rest.is_empty()
             || timeline.time(rest) < new.time
@@ -121,7 +136,7 @@ pub(super) fn take_merged<'a>(
     };
     match new.take_if(is_newest) {
         None => take(timeline, rest).filter(|stored| stored.time > floor),
-        new => new,
+        taken => taken,
     }
 }
 
@@ -130,10 +145,11 @@ pub(super) fn take_merged<'a>(
 #[cold]
 fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> Option<bool> {
     let kind = timeline.series.sorts_ties_as?;
-    let value =
+    let value_of =
         |sample: &'a [u8]| Some(if timeline.series.is_traced { origin::split(sample)?.1 } else { sample });
-    let new = value(new)?;
-    let stored = value(take(timeline, &mut packed)?.value)?;
+    let new = value_of(new)?;
+    let stored = value_of(take(timeline, &mut packed)?.value)?;
+
     Some(match (unpack(new, kind)?, unpack(stored, kind)?) {
         (Scalar::I64(new), Scalar::I64(stored)) => new < stored,
         (Scalar::F64(new), Scalar::F64(stored)) => new < stored,
@@ -142,6 +158,7 @@ fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> 
             let mut orders = new.iter().zip(stored.iter()).map(|(new, stored)| new.total_cmp(&stored));
             orders.find(|order| order.is_ne()).is_some_and(Ordering::is_lt)
         }
+        // Texts, bytes and booleans sort like their packed bytes.
         _ => new < stored,
     })
 }

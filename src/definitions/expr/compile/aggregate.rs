@@ -1,4 +1,8 @@
-//! Calls of aggregate functions. Each compiles to a slot of the group.
+//! Compiles the calls of aggregate functions in a query, such as `sum(amount)`.
+//!
+//! A call is split in two. The aggregate itself, whose argument is evaluated on each row, is collected in
+//! [`Aggregates`]. In the surrounding expression, which is evaluated once for each group, the call becomes a
+//! *slot*: an index into the group's values, which are its keys followed by its aggregates.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -35,24 +39,31 @@ pub(super) struct Aggregates {
 }
 
 impl Aggregates {
+    /// Returns the slot of an aggregate, and adds it if it is new. Equal calls share a slot.
     fn slot_of(&self, new: Aggregate) -> usize {
         let mut found = self.found.borrow_mut();
-        let at = found.iter().position(|old| is_same(old, &new)).unwrap_or(found.len());
-        if at == found.len() {
-            found.push(new);
+        if let Some(index) = found.iter().position(|old| is_same(old, &new)) {
+            return self.first_slot + index;
         }
-        self.first_slot + at
+
+        let index = found.len();
+        found.push(new);
+        self.first_slot + index
     }
 }
 
+/// Whether two aggregates compute the same value, however they are spelled.
 fn is_same(a: &Aggregate, b: &Aggregate) -> bool {
     let [a_order, b_order] =
-        [a, b].map(|of| of.order.iter().map(|(term, direction)| (term.node(), direction)));
-    (&a.function, a.is_distinct, a.argument.node()) == (&b.function, b.is_distinct, b.argument.node())
+        [a, b].map(|aggregate| aggregate.order.iter().map(|(term, direction)| (term.node(), direction)));
+    a.function == b.function
+        && a.is_distinct == b.is_distinct
+        && a.argument.node() == b.argument.node()
         && a_order.eq(b_order)
 }
 
 impl Compiler<'_> {
+    /// Compiles a call of the aggregate function `name`. `position` is the suffix for error messages.
     pub(super) fn aggregate(
         &self,
         (name, entry): (&str, &Entry),
@@ -61,15 +72,17 @@ impl Compiler<'_> {
         position: &str,
         depth: usize,
     ) -> Result<Typed> {
-        // Taken while the arguments are compiled, which refuses nested aggregates.
-        let aggregates = self.aggregates.take().ok_or_else(|| {
-            Error::invalid(format!("aggregate functions are not supported{position}"))
-                .hint("they belong in SELECT, HAVING or ORDER BY of a query, and not inside of each other")
-        })?;
+        // The collector is taken away while the arguments are compiled, so that a nested aggregate such as
+        // `sum(count(x))` is refused here.
+        let Some(aggregates) = self.aggregates.take() else {
+            return Err(Error::invalid(format!("aggregate functions are not supported{position}"))
+                .hint("they belong in SELECT, HAVING or ORDER BY of a query, and not inside of each other"));
+        };
         let wrong = |expected: &str| {
             Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))
         };
+
         let order = match list.clauses.as_slice() {
             [] => &[][..],
             [FunctionArgumentClause::OrderBy(terms)] => terms,
@@ -86,12 +99,14 @@ impl Compiler<'_> {
 
         let Signature { function, argument, is_distinct, order, result } =
             call.check(entry.form, self.scope.schema).map_err(wrong)?;
+
         let schema = self.scope.schema.map(|schema| schema.id());
         let expr = |typed| Expr::new(aggregates.text.borrow().clone(), typed, schema);
         let order = order.into_iter().map(|(term, direction)| (expr(term), direction)).collect();
         let aggregate =
             Aggregate { function, argument: expr(filtered(argument, filter)), is_distinct, order };
-        Ok(result_of(entry.form, Node::Slot(aggregates.slot_of(aggregate)), result))
+        let slot = Node::Slot(aggregates.slot_of(aggregate));
+        Ok(result_of(entry.form, slot, result))
     }
 
     fn aggregate_arguments(
@@ -101,17 +116,20 @@ impl Compiler<'_> {
         depth: usize,
     ) -> Result<Vec<Typed>> {
         match list.args.as_slice() {
+            // `count(*)` counts a constant, which is never null.
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]
                 if form == Form::Count && list.duplicate_treatment != Some(DuplicateTreatment::Distinct) =>
             {
                 Ok(vec![(Node::Constant(Value::Bool(true)), Type::Bool)])
             }
-            all => all.iter().map(|one| self.expr(argument(one)?, depth)).collect(),
+            arguments => arguments.iter().map(|given| self.expr(argument(given)?, depth)).collect(),
         }
     }
 
+    /// Compiles the `ORDER BY` inside a call, or that of its `WITHIN GROUP`.
     fn sort_terms(&self, terms: &[OrderByExpr], depth: usize) -> Result<Vec<(Typed, Direction)>> {
-        let compiled = |OrderByExpr { expr, options, .. }: &OrderByExpr| {
+        let mut compiled = Vec::new();
+        for OrderByExpr { expr, options, .. } in terms {
             let is_descending = match options.sort {
                 None | Some(OrderBySort::Asc) => false,
                 Some(OrderBySort::Desc) => true,
@@ -121,20 +139,22 @@ impl Compiler<'_> {
                 }
             };
             let direction = Direction { is_descending, nulls_first: options.nulls_first == Some(true) };
-            Ok((self.expr(expr, depth)?, direction))
-        };
-        terms.iter().map(compiled).collect()
+            compiled.push((self.expr(expr, depth)?, direction));
+        }
+        Ok(compiled)
     }
 }
 
-/// `FILTER` makes the argument null, which every aggregate skips.
+/// Applies `FILTER (WHERE ..)`: the argument becomes null for the other rows, and every aggregate skips
+/// nulls.
 fn filtered((argument, value_type): Typed, filter: Option<Node>) -> Typed {
     let Some(filter) = filter else { return (argument, value_type) };
     let otherwise = Node::Constant(Value::Null).boxed();
     (Node::Case { branches: vec![(filter, argument)], otherwise }, value_type)
 }
 
-/// The value of a call, from that of its accumulator.
+/// The expression that computes the value of a call from its slot. A standard deviation, for example, is the
+/// square root of the variance in the slot.
 fn result_of(form: Form, slot: Node, result: Type) -> Typed {
     match (form, result) {
         (Form::Spread { is_root: true, .. }, _) => Function::Math(Math::Sqrt, Type::Float).of([slot], result),

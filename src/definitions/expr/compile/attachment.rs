@@ -1,4 +1,12 @@
-//! What only a statement can name: `map.column`, `__model.BINDING` and `predict(..)`.
+//! Compiles the names that only a `SELECT` can use: `map.column`, `__model.BINDING` (the model version behind
+//! a row's score) and `predict(..)`.
+//!
+//! Model versions and predictions are not columns, and an expression cannot compute them. They become
+//! *attachments*: values that the query supplies beside each row, and that the expression reads by index.
+//!
+//! A call of `predict` that reads no column has one value for the whole query, and is compiled to a constant.
+//! The compiler cannot run a model, so it stops at such a call. Its caller runs the model, and compiles the
+//! statement again with the value.
 
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -11,7 +19,7 @@ use crate::expr::{
     value::Type,
 };
 
-/// The most calls of `predict` in a statement.
+/// The maximum number of different calls of `predict` in a statement.
 const MAX_PREDICTIONS: usize = 16;
 /// The qualifier of a binding's name.
 const MODEL: &str = "__model";
@@ -23,33 +31,48 @@ pub(super) struct StatementState<'a> {
     /// The map's alias, or else its name; none without `FROM`.
     pub(super) qualifier: Option<&'a str>,
     pub(super) attachments: RefCell<Vec<Attachment>>,
-    /// The first call that reads no column and has no value yet. It has ended the compilation.
+    /// The first call of `predict` that reads no column and has no value yet. Compilation stops at that call.
     pub(super) pending: RefCell<Option<(CallSite, Prediction)>>,
 }
 
 impl StatementState<'_> {
+    /// The number of different predictions that run for each row.
     pub(super) fn predictions(&self) -> usize {
-        self.attachments.borrow().iter().filter(|one| matches!(one, Attachment::Prediction(_))).count()
+        let attachments = self.attachments.borrow();
+        attachments.iter().filter(|attachment| matches!(attachment, Attachment::Prediction(_))).count()
     }
 
+    /// Checks that the predictions so far, and `additional` ones, stay within [`MAX_PREDICTIONS`].
+    fn check_prediction_count(&self, additional: usize) -> Result<()> {
+        if self.predictions() + self.context.predicted.len() + additional > MAX_PREDICTIONS {
+            return Err(Error::invalid(format!(
+                "the statement has more than {MAX_PREDICTIONS} different calls of it"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the node that reads an attachment, and adds the attachment if it is new.
     fn attach(&self, new: Attachment) -> Node {
         let mut attachments = self.attachments.borrow_mut();
-        let at = attachments.iter().position(|old| old.is_same(&new)).unwrap_or(attachments.len());
-        if at == attachments.len() {
-            attachments.push(new);
+        if let Some(index) = attachments.iter().position(|old| old.is_same(&new)) {
+            return Node::Attached(index);
         }
-        Node::Attached(at)
+
+        attachments.push(new);
+        Node::Attached(attachments.len() - 1)
     }
 }
 
 impl Compiler<'_> {
-    /// A name with dots.
+    /// Compiles a name with dots: `map.column`, `__model.BINDING` or `map.__model.BINDING`.
     pub(super) fn qualified(&self, names: &[Ident]) -> Result<Typed> {
         let at = names.first().map(|name| position(name.span.start)).unwrap_or_default();
         let Some(statement) = self.statement else {
             return Err(Error::invalid(format!("this kind of expression is not supported{at}"))
                 .hint("name a column without its map; one with a dot needs double quotes"));
         };
+
         let is_map = |name: &Ident| statement.qualifier == Some(&name.value);
         match names {
             [model, binding] if model.value == MODEL => self.model_version(statement, &binding.value),
@@ -58,21 +81,23 @@ impl Compiler<'_> {
             }
             [map, column] if is_map(map) => self.name(column),
             _ => {
-                let name = Vec::from_iter(names.iter().map(|name| name.value.as_str())).join(".");
-                Err(Error::invalid(format!("there is no `{}`{at}", shown_name(&name))).hint(match statement
-                    .qualifier
-                {
+                let parts: Vec<&str> = names.iter().map(|name| name.value.as_str()).collect();
+                let name = parts.join(".");
+                let hint = match statement.qualifier {
                     Some(map) => {
                         format!("write `{map}.column` or `column`; a column with a dot needs double quotes")
                     }
                     None => "the statement has no FROM".to_owned(),
-                }))
+                };
+                Err(Error::invalid(format!("there is no `{}`{at}", shown_name(&name))).hint(hint))
             }
         }
     }
 
-    /// A name that a statement resolves by itself: any without `FROM`, and `"__model.BINDING"`, as an export
-    /// writes it.
+    /// Resolves the unqualified names that are special in a statement; `None` for an ordinary name.
+    ///
+    /// Without `FROM` every name is an error. With it, `"__model.BINDING"` may be quoted as one name, which
+    /// is how an export writes it.
     pub(super) fn statement_name(&self, name: &Ident) -> Option<Result<Typed>> {
         let statement = self.statement?;
         if statement.qualifier.is_none() {
@@ -82,7 +107,9 @@ impl Compiler<'_> {
                 Error::invalid(message).hint("the statement has no FROM; a text needs single quotes")
             ));
         }
-        Some(self.model_version(statement, name.value.strip_prefix(MODEL)?.strip_prefix('.')?))
+
+        let binding = name.value.strip_prefix(MODEL)?.strip_prefix('.')?;
+        Some(self.model_version(statement, binding))
     }
 
     fn model_version(&self, statement: &StatementState<'_>, binding: &str) -> Result<Typed> {
@@ -90,7 +117,8 @@ impl Compiler<'_> {
         Ok((statement.attach(Attachment::ModelVersion(binding.to_owned())), Type::Str))
     }
 
-    /// `predict(..)`, whose name is `name`.
+    /// Compiles a call of `predict`. `name` is the function's name in the text, whose position identifies the
+    /// call.
     pub(super) fn predict(&self, name: &Ident, arguments: &[FunctionArg], depth: usize) -> Result<Typed> {
         let Some(statement) = self.statement else {
             return Err(Error::invalid(format!(
@@ -100,13 +128,16 @@ impl Compiler<'_> {
             .hint("to use a score here, let a binding store it in a column"));
         };
         let site = CallSite { line: name.span.start.line, column: name.span.start.column };
-        // Taken while the arguments are compiled, which refuses aggregates in them.
+
+        // The collector of aggregates is taken away while the arguments are compiled, so that they cannot
+        // contain any.
         let aggregates = self.aggregates.take();
         let compiled = self.prediction(statement, site, arguments, depth);
         self.aggregates.set(aggregates);
         compiled.map_err(|error| error.within(format_args!("predict{}", position(name.span.start))))
     }
 
+    /// Compiles the arguments of `predict`, and turns the call into a constant or an attachment.
     fn prediction(
         &self,
         statement: &StatementState<'_>,
@@ -121,9 +152,12 @@ impl Compiler<'_> {
         let output = self.text_argument(output, depth)?;
         let (names, kind) = statement.context.models.signature(&model, &output)?;
         let value_type = Type::of_column(kind);
+
+        // An earlier compilation has stopped at this call, and the caller has run it since.
         if let Some((_, value)) = statement.context.predicted.iter().find(|(known, _)| *known == site) {
             return Ok((Node::Constant(parameter::constant(value)?.0), value_type));
         }
+
         let features = self.features(statement, names, named, depth)?;
         let reads_row = features.iter().any(|(_, (node, _))| node.any(Node::reads_row));
         let schema = match self.scope.schema {
@@ -131,25 +165,27 @@ impl Compiler<'_> {
             Some(schema) => schema.id(),
             None => return Err(Error::invalid("a plain map has no columns to score")),
         };
-        let expr =
-            |(name, typed): (String, Typed)| (name.clone(), Expr::new(name.into(), typed, Some(schema)));
-        let prediction = Prediction { model, output, features: features.into_iter().map(expr).collect() };
-        let check_count =
-            |more: usize| match statement.predictions() + statement.context.predicted.len() + more {
-                ..=MAX_PREDICTIONS => Ok(()),
-                _ => Err(Error::invalid(format!(
-                    "the statement has more than {MAX_PREDICTIONS} different calls of it"
-                ))),
-            };
+        let features = features
+            .into_iter()
+            .map(|(name, typed)| (name.clone(), Expr::new(name.into(), typed, Some(schema))))
+            .collect();
+        let prediction = Prediction { model, output, features };
+
         if reads_row {
+            // The count is checked afterwards, because a repeated call adds no attachment.
             let node = statement.attach(Attachment::Prediction(prediction));
-            return check_count(0).map(|()| (node, value_type));
+            statement.check_prediction_count(0)?;
+            return Ok((node, value_type));
         }
-        check_count(1)?;
+
+        // The call is a constant whose value is not known yet. The error only unwinds the compiler: `select`
+        // discards it, and hands the call to its caller.
+        statement.check_prediction_count(1)?;
         statement.pending.borrow_mut().get_or_insert((site, prediction));
         Err(Error::internal("it has not run yet"))
     }
 
+    /// Compiles the argument that names the model or its output, which must be a constant text.
     fn text_argument(&self, text: &FunctionArg, depth: usize) -> Result<String> {
         let text = self.expr(argument(text).map_err(|error| error.hint(USAGE))?, depth)?;
         constant_text(&text).map(str::to_owned).ok_or_else(|| {
@@ -157,7 +193,8 @@ impl Compiler<'_> {
         })
     }
 
-    /// The value of each of a model's features.
+    /// Compiles the value of each of the model's features `names`. A feature that is not among the `named`
+    /// arguments is taken from the column or the parameter of its name.
     fn features(
         &self,
         statement: &StatementState<'_>,
@@ -166,11 +203,13 @@ impl Compiler<'_> {
         depth: usize,
     ) -> Result<Vec<(String, Typed)>> {
         let named = named_arguments(named, &names)?;
-        let feature = |name: String| {
+
+        let mut features = Vec::with_capacity(names.len());
+        for name in names {
             let typed = match named.get(name.as_str()) {
-                Some(tree) => self.expr(tree, depth),
-                None => self.implicit_feature(&name, statement.context.began_under),
-            }?;
+                Some(tree) => self.expr(tree, depth)?,
+                None => self.implicit_feature(&name, statement.context.began_under)?,
+            };
             if typed.0.any(|node| matches!(node, Node::Attached(_))) {
                 return Err(Error::invalid(format!(
                     "the feature `{name}` cannot read `{MODEL}`, or a prediction that runs for each row"
@@ -179,16 +218,18 @@ impl Compiler<'_> {
                     "store the earlier prediction in a score column with a binding, and read that column",
                 ));
             }
-            Ok((name, typed))
-        };
-        names.into_iter().map(feature).collect()
+            features.push((name, typed));
+        }
+        Ok(features)
     }
 
-    /// The column or the parameter with a feature's name.
+    /// Compiles the column or the parameter with a feature's name. Columns that are newer than the schema
+    /// `began_under` are ignored, so that a running query keeps its meaning when the map gains columns.
     fn implicit_feature(&self, name: &str, began_under: Option<SchemaId>) -> Result<Typed> {
         let column = self.scope.schema.and_then(|schema| schema.named(name));
         let is_column = self.scope.key_name == Some(name)
             || column.is_some_and(|column| Some(column.since()) <= began_under);
+
         match (is_column, self.scope.parameters.get(name)) {
             (true, None) => self.name(&Ident::new(name)),
             (false, Some(parameter)) => self.parameter(parameter),
@@ -204,7 +245,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The expressions of `feature => expression`, by feature.
+/// Collects the arguments `feature => expression` by feature. Each must name one of `features`, at most once.
 fn named_arguments<'t>(
     arguments: &'t [FunctionArg],
     features: &[String],

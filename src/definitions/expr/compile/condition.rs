@@ -1,4 +1,10 @@
-//! Conditions: comparisons and what joins them.
+//! Compiles conditions: comparisons, `IN`, `BETWEEN`, `LIKE`, `IS ..`, `AND` and `OR`.
+//!
+//! Before two values are compared, their types are reconciled in three steps. A field of a connector's
+//! record, which has no declared type, takes the type of the other side. A literal adapts to the other side
+//! too, so that `'2024-01-31'` is a time beside a timestamp. Then the two types must have a common order.
+//!
+//! Compiled values are passed around with their syntax trees, which give error messages their position.
 
 use embergrid_types::{Error, Result, TimeUnit, check_expression_length};
 use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
@@ -18,8 +24,15 @@ use crate::expr::{
     value::{Type, Value},
 };
 
+/// The variant of `[NOT] LIKE` or `[NOT] ILIKE`.
+pub(super) struct LikeOptions {
+    pub(super) negated: bool,
+    pub(super) ignore_case: bool,
+}
+
 impl Compiler<'_> {
-    /// `a AND b AND c`, which sqlparser nests to the left, as one node.
+    /// Compiles a chain such as `a AND b AND c` to one node. sqlparser nests the chain to the left, so the
+    /// operands are collected from right to left, without recursion.
     pub(super) fn junction(&self, tree: &Expr, op: &BinaryOperator, depth: usize) -> Result<Typed> {
         let mut operands = Vec::new();
         let mut rest = tree;
@@ -30,14 +43,15 @@ impl Compiler<'_> {
             rest = left;
         }
         operands.push(rest);
+
         let nodes =
             operands.iter().rev().map(|operand| self.condition(operand, depth)).collect::<Result<_>>()?;
         let node = if *op == BinaryOperator::And { Node::And(nodes) } else { Node::Or(nodes) };
         Ok((node, Type::Bool))
     }
 
-    pub(super) fn is_null(&self, of: &Expr, negated: bool, depth: usize) -> Result<Typed> {
-        let (node, _) = self.expr(of, depth)?;
+    pub(super) fn is_null(&self, operand: &Expr, negated: bool, depth: usize) -> Result<Typed> {
+        let (node, _) = self.expr(operand, depth)?;
         Ok((Node::IsNull { of: node.boxed(), negated }, Type::Bool))
     }
 
@@ -55,8 +69,10 @@ impl Compiler<'_> {
         Ok(Function::IsDistinct { negated }.of([left, right], Type::Bool))
     }
 
-    pub(super) fn is(&self, of: &Expr, value: bool, negated: bool, depth: usize) -> Result<Typed> {
-        Ok((Node::Is { of: self.condition(of, depth)?.boxed(), value, negated }, Type::Bool))
+    /// `IS [NOT] TRUE` or `IS [NOT] FALSE`, depending on `value`.
+    pub(super) fn is(&self, operand: &Expr, value: bool, negated: bool, depth: usize) -> Result<Typed> {
+        let node = self.condition(operand, depth)?;
+        Ok((Node::Is { of: node.boxed(), value, negated }, Type::Bool))
     }
 
     pub(super) fn comparison(
@@ -71,24 +87,40 @@ impl Compiler<'_> {
             return Err(Error::invalid(format!("a comparison with NULL is never true{}", at(left)))
                 .hint("write `IS NULL` or `IS NOT NULL`"));
         }
-        let left = (self.expr(left, depth)?, left);
-        let right = (self.expr(right, depth)?, right);
-        if let (((_, Type::Unknown), _), ((_, Type::Unknown), _)) = (&left, &right) {
-            return Ok(Function::CompareFields(op).of([left, right].map(|((node, _), _)| node), Type::Bool));
+
+        let (left_node, left_type) = self.expr(left, depth)?;
+        let (right_node, right_type) = self.expr(right, depth)?;
+
+        // Two fields of a record cannot give each other a type, so their values decide how they are compared.
+        if left_type == Type::Unknown && right_type == Type::Unknown {
+            return Ok(Function::CompareFields(op).of([left_node, right_node], Type::Bool));
         }
-        let [left, right] = with_typed_fields([left, right])?;
+
+        let [left, right] =
+            with_typed_fields([((left_node, left_type), left), ((right_node, right_type), right)])?;
         let ((left, _), (right, _)) = comparable(left, right)?;
         Ok((Node::Compare { op, left: left.boxed(), right: right.boxed() }, Type::Bool))
     }
 
-    pub(super) fn in_list(&self, of: &Expr, list: &[Expr], negated: bool, depth: usize) -> Result<Typed> {
+    /// `operand [NOT] IN (..)`.
+    pub(super) fn in_list(
+        &self,
+        operand: &Expr,
+        list: &[Expr],
+        negated: bool,
+        depth: usize,
+    ) -> Result<Typed> {
         let (node, list) = match list {
+            // In `x IN (:list)`, the one parameter stands for all of its elements.
             [tree] if let Some(parameter) = self.placeholder(tree)? => {
+                let compiled = (self.expr(operand, depth)?, operand);
                 let values = parameter.elements().iter().map(|value| Ok((self.element(value)?, tree)));
-                typed_comparands((self.expr(of, depth)?, of), values.collect::<Result<_>>()?)?
+                typed_comparands(compiled, values.collect::<Result<_>>()?)?
             }
-            _ => self.comparands(of, list.iter(), depth)?,
+            _ => self.comparands(operand, list.iter(), depth)?,
         };
+
+        // A list that cannot be made a set of constants is handed back, and compared element by element.
         Ok(match ConstantSet::of(list) {
             Ok(set) => Function::In { set: set.into(), negated }.of([node], Type::Bool),
             Err(list) if list.is_empty() => (Node::Constant(Value::Bool(negated)), Type::Bool),
@@ -96,9 +128,15 @@ impl Compiler<'_> {
         })
     }
 
-    pub(super) fn between(&self, [of, low, high]: [&Expr; 3], negated: bool, depth: usize) -> Result<Typed> {
+    /// `operand [NOT] BETWEEN low AND high`.
+    pub(super) fn between(
+        &self,
+        [operand, low, high]: [&Expr; 3],
+        negated: bool,
+        depth: usize,
+    ) -> Result<Typed> {
         let compiled = |tree| self.expr(tree, depth).map(|typed| (typed, tree));
-        let [operand, low, high] = with_typed_fields([compiled(of)?, compiled(low)?, compiled(high)?])?;
+        let [operand, low, high] = with_typed_fields([compiled(operand)?, compiled(low)?, compiled(high)?])?;
         let bounds = Box::new([comparand_of(&operand, low)?, comparand_of(&operand, high)?]);
         let ((node, _), _) = operand;
         Ok((Node::Between { of: node.boxed(), bounds, negated }, Type::Bool))
@@ -107,31 +145,34 @@ impl Compiler<'_> {
     /// Compiles an operand, and the values that it is compared with.
     pub(super) fn comparands<'t>(
         &self,
-        of: &'t Expr,
+        operand: &'t Expr,
         list: impl Iterator<Item = &'t Expr>,
         depth: usize,
     ) -> Result<(Node, Vec<Comparand>)> {
         let compiled = |tree: &'t Expr| self.expr(tree, depth).map(|typed| (typed, tree));
-        typed_comparands(compiled(of)?, list.map(compiled).collect::<Result<_>>()?)
+        typed_comparands(compiled(operand)?, list.map(compiled).collect::<Result<_>>()?)
     }
 
+    /// `operand LIKE pattern [ESCAPE escape]`. The pattern is compiled here, once, so it must be a constant.
     pub(super) fn like(
         &self,
-        of: &Expr,
+        operand: &Expr,
         pattern: &Expr,
         escape: Option<&Expr>,
-        [negated, ignore_case]: [bool; 2],
+        LikeOptions { negated, ignore_case }: LikeOptions,
         depth: usize,
     ) -> Result<Typed> {
-        let (node, value_type) = self.operand(of, Demand::Text, depth)?;
+        let (node, value_type) = self.operand(operand, Demand::Text, depth)?;
         if !matches!(value_type, Type::Str | Type::Null) {
-            return Err(Error::invalid(format!("LIKE takes text, not {value_type}{}", at(of))));
+            return Err(Error::invalid(format!("LIKE takes text, not {value_type}{}", at(operand))));
         }
+
         let escape = match escape.map(|tree| self.expr(tree, depth)).transpose()? {
             None => None,
             Some((Node::Constant(Value::Str(text)), _)) if text.chars().count() == 1 => text.chars().next(),
             Some(_) => return Err(Error::invalid(format!("ESCAPE takes one character{}", at(pattern)))),
         };
+
         let (Node::Constant(Value::Str(text)), _) = self.expr(pattern, depth)? else {
             return Err(Error::invalid(format!(
                 "the pattern of LIKE must be a literal or a parameter{}",
@@ -146,14 +187,18 @@ impl Compiler<'_> {
     }
 }
 
-/// An operand, and the values that it is compared with.
+/// Reconciles the types of a compiled operand and of the values that it is compared with.
 fn typed_comparands(operand: (Typed, &Expr), list: Vec<(Typed, &Expr)>) -> Result<(Node, Vec<Comparand>)> {
     let demand = among_compared([&operand].into_iter().chain(&list))?;
-    let operand = (demanded(operand.0, demand), operand.1);
-    let list = list.into_iter().map(|(value, tree)| comparand_of(&operand, (demanded(value, demand), tree)));
-    let list = list.collect::<Result<_>>()?;
+    let (operand, operand_tree) = operand;
+    let operand = (demanded(operand, demand), operand_tree);
+
+    let comparands = list
+        .into_iter()
+        .map(|(value, tree)| comparand_of(&operand, (demanded(value, demand), tree)))
+        .collect::<Result<_>>()?;
     let ((node, _), _) = operand;
-    Ok((node, list))
+    Ok((node, comparands))
 }
 
 /// Gives the fields among compared values the type of the others.
@@ -162,7 +207,11 @@ pub(super) fn with_typed_fields<const N: usize>(values: [(Typed, &Expr); N]) -> 
     Ok(values.map(|(value, tree)| (demanded(value, demand), tree)))
 }
 
-/// A value that an operand is compared with. The operand stays as it is for other comparisons.
+/// Prepares one of several values that an operand is compared with.
+///
+/// If the operand is a literal, it may have to adapt to each value differently, as in
+/// `0.1 IN (f32_column, f64_column)`. So the operand stays as it is, and the comparand keeps the adapted
+/// literal.
 pub(super) fn comparand_of(
     (operand, operand_tree): &(Typed, &Expr),
     (value, tree): (Typed, &Expr),
@@ -174,7 +223,7 @@ pub(super) fn comparand_of(
     Ok(Comparand { node, literal: literal.map(|(literal, _)| Box::new(literal)) })
 }
 
-/// The exact value of a literal such as `9007199254740993.0`.
+/// The exact integer that a literal such as `9007199254740993.0` spells, which an `f64` would round.
 fn integer_literal(tree: &Expr) -> Option<i64> {
     let Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) = tree else { return None };
     digits.trim_end_matches('0').strip_suffix('.')?.parse().ok()
@@ -190,6 +239,7 @@ fn comparable(left: (Typed, &Expr), right: (Typed, &Expr)) -> Result<(Typed, Typ
     Ok((left, right))
 }
 
+/// Checks that values of two types can be compared.
 fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
     let fits = match (left, right) {
         (Type::Vector(_), _) | (_, Type::Vector(_)) => false,
@@ -200,31 +250,41 @@ fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
     if fits {
         return Ok(());
     }
+
     let error = Error::invalid(format!("{left} cannot be compared with {right}{}", at(left_tree)));
     Err(match (left, right) {
         (Type::Bool, other) | (other, Type::Bool) if other.is_numeric() => {
             error.hint("compare with TRUE or FALSE")
         }
-        (Type::Str, other) | (other, Type::Str) if other.is_numeric() => {
-            error.hint("write numbers without quotes, and text in single quotes; a parameter needs the type of the other side")
-        }
+        (Type::Str, other) | (other, Type::Str) if other.is_numeric() => error.hint(
+            "write numbers without quotes, and text in single quotes; a parameter needs the type of the \
+                        other side",
+        ),
         _ => error,
     })
 }
 
+/// Adapts a literal for a comparison with values of the type `other`. Any other value is returned as it is.
 fn adapted(value: Typed, other: Type, tree: &Expr) -> Result<Typed> {
-    let literal = literal_as(other, &value, tree)?;
-    Ok(literal.map_or(value, |(literal, literal_type)| (Node::Constant(literal), literal_type)))
+    match literal_as(other, &value, tree)? {
+        Some((literal, literal_type)) => Ok((Node::Constant(literal), literal_type)),
+        None => Ok(value),
+    }
 }
 
-/// A literal as it is compared with values of the type `other`; `None` if it stays as it is.
-fn literal_as(other: Type, (literal, own): &Typed, tree: &Expr) -> Result<Option<(Value<'static>, Type)>> {
-    let is_decimal = matches!(own, Type::Decimal(_));
+/// The value that a literal takes in a comparison with the type `other`; `None` if it stays as it is.
+fn literal_as(
+    other: Type,
+    (literal, literal_type): &Typed,
+    tree: &Expr,
+) -> Result<Option<(Value<'static>, Type)>> {
+    let is_decimal = matches!(literal_type, Type::Decimal(_));
     Ok(match (literal, other.base()) {
         // Rounds the literal to f32, so that a value stored as 0.1 in an f32 column equals 0.1.
         (Node::Constant(Value::Float(number)), Type::Single) if is_decimal => {
             Some((Value::Float(f64::from(*number as f32)), Type::Float))
         }
+        // A decimal is held as a float, which may have rounded one this large. Its digits are parsed again.
         (Node::Constant(Value::Float(number)), Type::Int) if is_decimal && number.abs() >= decimal::LIMIT => {
             let exact = integer_literal(tree).ok_or_else(|| {
                 Error::invalid(format!("a decimal has more than 15 digits{}", at(tree)))
@@ -235,6 +295,7 @@ fn literal_as(other: Type, (literal, own): &Typed, tree: &Expr) -> Result<Option
         (Node::Constant(Value::Str(text)), Type::Timestamp) => {
             Some((Value::Timestamp(timestamp(text, other, start(tree))?), other))
         }
+        // An integer beside a time is compared as it is, provided that it is plausible as epoch milliseconds.
         (Node::Constant(Value::Int(number)), Type::Timestamp) => {
             TimeUnit::require_millis(*number).map_err(|wrong| {
                 Error::invalid(format!("{number} {wrong}{}", at(tree)))

@@ -1,5 +1,8 @@
-//! Type inference for the fields of a [record](crate::expr::record). Values of known types pass through
-//! unchanged.
+//! Type inference for the fields of a connector's [record](crate::expr::record).
+//!
+//! A field has no declared type, and compiles to [`Type::Unknown`]. Its context then makes a [`Demand`]: in
+//! `amount > 100` the field must be a number. The functions here work out the demand of each kind of context,
+//! and wrap the field in a conversion. Values of known types pass through unchanged.
 
 use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;
@@ -20,50 +23,68 @@ impl Compiler<'_> {
     }
 }
 
-/// Converts a field. A number of fields is also converted where an integer is demanded.
-pub(super) fn demanded((node, own): Typed, demand: Option<Demand>) -> Typed {
-    match (own, demand) {
+/// Converts a field to the demanded type. A number that was computed from fields may be an integer or a
+/// float, so it is also converted where an integer is demanded.
+pub(super) fn demanded((node, value_type): Typed, demand: Option<Demand>) -> Typed {
+    match (value_type, demand) {
         (Type::Unknown, Some(demand)) | (Type::Number, Some(demand @ Demand::Integer)) => {
             Function::Convert(demand).of([node], demand.value_type())
         }
-        _ => (node, own),
+        _ => (node, value_type),
     }
 }
 
-/// The operands of arithmetic. A field is a time if an interval shifts it, or if the other operand is a time.
+/// Converts the fields among the operands of arithmetic. A field is a time if an interval shifts it or if it
+/// is in a subtraction with a time, an integer if it is added to a date, and otherwise a number.
 pub(super) fn for_arithmetic(op: Operator, [left, right]: [Typed; 2]) -> [Typed; 2] {
-    let beside = |other: Type| match op {
-        Operator::Add | Operator::Subtract if other.is_interval() => Some(Demand::Time),
-        Operator::Subtract if other.is_time() => Some(Demand::Time),
-        Operator::Add if other == Type::Date => Some(Demand::Integer),
-        _ => Some(Demand::Number),
+    let demand_beside = |other: Type| match op {
+        Operator::Add | Operator::Subtract if other.is_interval() => Demand::Time,
+        Operator::Subtract if other.is_time() => Demand::Time,
+        Operator::Add if other == Type::Date => Demand::Integer,
+        _ => Demand::Number,
     };
-    let of_left = beside(right.1);
-    let of_right = beside(left.1);
-    [demanded(left, of_left), demanded(right, of_right)]
+    let left_demand = demand_beside(right.1);
+    let right_demand = demand_beside(left.1);
+    [demanded(left, Some(left_demand)), demanded(right, Some(right_demand))]
 }
 
-/// The demand on the fields among alternative results; none if all are fields.
+/// The demand on the fields among alternative results, such as the branches of a `CASE`; `None` if all are
+/// fields. A time takes precedence, because a quoted text among times is read as a time too. Otherwise the
+/// first result with a known type decides.
 pub(super) fn among_results(results: &[(Typed, &Expr)]) -> Option<Demand> {
-    let demands = || results.iter().filter_map(|((_, of), _)| Demand::beside(*of));
-    demands().find(|demand| *demand == Demand::Time).or_else(|| demands().next())
+    let mut demands = results.iter().filter_map(|((_, value_type), _)| Demand::beside(*value_type));
+    if demands.clone().any(|demand| demand == Demand::Time) {
+        return Some(Demand::Time);
+    }
+    demands.next()
 }
 
-/// The demand on the fields among values that are compared. Beside literals such as `'2024-01-31'` they are
-/// times.
+/// The demand on the fields among values that are compared; `None` if there is no field.
+///
+/// A literal such as `'2024-01-31'` demands a time. Any other text takes precedence, so in
+/// `x IN ('2024-01-31', 'never')` the field is a text. Otherwise the first value with a known type decides,
+/// and it is an error if there is none.
 pub(super) fn among_compared<'a, 't: 'a>(
     values: impl Iterator<Item = &'a (Typed, &'t Expr)> + Clone,
 ) -> Result<Option<Demand>> {
-    let Some((_, field)) = values.clone().find(|((_, of), _)| *of == Type::Unknown) else { return Ok(None) };
-    let mut demands = values.filter_map(|((node, of), _)| match node {
+    let Some((_, field)) = values.clone().find(|((_, value_type), _)| *value_type == Type::Unknown) else {
+        return Ok(None);
+    };
+
+    let mut demands = values.filter_map(|((node, value_type), _)| match node {
         Node::Constant(Value::Str(text)) if parse_time(text, Type::Timestamp).is_ok() => Some(Demand::Time),
-        _ => Demand::beside(*of),
+        _ => Demand::beside(*value_type),
     });
-    let demand = demands.clone().find(|demand| *demand == Demand::Text).or_else(|| demands.next());
-    demand.map(Some).ok_or_else(|| untyped(field).hint("give it one, as in CAST(amount AS DOUBLE)"))
+    if demands.clone().any(|demand| demand == Demand::Text) {
+        return Ok(Some(Demand::Text));
+    }
+    match demands.next() {
+        Some(demand) => Ok(Some(demand)),
+        None => Err(untyped(field).hint("give it one, as in CAST(amount AS DOUBLE)")),
+    }
 }
 
-/// The refusal of a field whose context demands no one type.
+/// The error for a field whose context does not determine its type.
 pub(super) fn untyped(field: &Expr) -> Error {
     Error::invalid(format!("the field{} has no known type", at(field)))
 }

@@ -1,4 +1,12 @@
-//! From sqlparser's tree to a type-checked one.
+//! The type checker: turns the syntax tree of sqlparser into a typed tree of [`Node`]s, ready for evaluation.
+//!
+//! The [`Compiler`] walks the syntax tree once. For each expression it compiles the operands, resolves names
+//! in the [`Scope`], checks the types, inserts implicit casts, and folds operations on constants. This file
+//! has the dispatch on the kind of expression, names and literals. Each submodule adds the methods for one
+//! family of expressions.
+//!
+//! Expressions come from users, so the work is bounded: the compiler limits the depth of its recursion, the
+//! number of operations, and the memory that constants take.
 
 mod aggregate;
 mod arithmetic;
@@ -25,7 +33,7 @@ use sqlparser::{
 };
 
 pub(super) use self::select::select;
-use self::{aggregate::Aggregates, attachment::StatementState, select::Aliases};
+use self::{aggregate::Aggregates, attachment::StatementState, condition::LikeOptions, select::Aliases};
 use super::{
     calendar::Field,
     cast::Target,
@@ -42,17 +50,19 @@ use super::{
 
 /// The maximum depth of a tree. A chain of `AND` or `OR` is one level; a chain of `+` has one level per term.
 const MAX_DEPTH: usize = 100;
-/// The most operations. Each takes a token at least and is compiled once, so that only a part that is
-/// compiled over and over can exceed this.
+/// The maximum number of operations in a compilation. Each operation takes at least one token, so only an
+/// expression with a part that is compiled repeatedly can exceed this.
 const MAX_OPERATIONS: usize = MAX_TOKENS;
-/// The steps that constant folding may take for one operation, and for each byte of its operands.
+/// The evaluation steps that constant folding may take for one operation.
 const FOLD_STEPS: usize = 1_000;
+/// The further steps that it may take for each byte of the operands.
 const FOLD_BYTE_STEPS: usize = 8;
-/// The most bytes of operands that are folded. Only parameters are longer.
+/// An operation is not folded if its operands take more bytes than this. Only parameters can be that long.
 const MAX_FOLD_BYTES: usize = 32 << 10;
 /// The bytes by which a folded text may exceed its operands: enough for a hash, a number or a time.
 const FOLD_GROWTH: usize = 40;
 
+/// A compiled expression and its static type.
 type Typed = (Node, Type);
 
 /// Type-checks a tree.
@@ -60,30 +70,36 @@ pub(super) fn compile(tree: &Expr, scope: &Scope<'_>) -> Result<Typed> {
     Compiler::new(scope, MAX_OPERATIONS).expr(tree, 0)
 }
 
-/// Type-checks a tree whose names are the fields of a record.
+/// Type-checks a tree whose names are the fields of a connector's record. Fields have no declared types, so
+/// `demand` says which type the result takes if it is a bare field.
 pub(super) fn over_record(tree: &Expr, paths: &Paths, demand: Option<Demand>) -> Result<Typed> {
     let scope = Scope::plain(None);
     let compiler = Compiler { paths: Some(paths), ..Compiler::new(&scope, MAX_OPERATIONS) };
     Ok(fields::demanded(compiler.expr(tree, 0)?, demand))
 }
 
-/// The column that the scope lacks, if that is why the tree does not compile.
+/// The name of the column that the scope lacks, if that is the reason why the tree does not compile.
 pub(super) fn unknown_column(tree: &Expr, scope: &Scope<'_>) -> Option<String> {
     let compiler = Compiler::new(scope, MAX_OPERATIONS);
-    compiler.expr(tree, 0).err().and(compiler.unknown_column.into_inner())
+    match compiler.expr(tree, 0) {
+        Ok(_) => None,
+        Err(_) => compiler.unknown_column.into_inner(),
+    }
 }
 
+/// The state of one compilation. Its methods pass on `depth`, the nesting level of the expression at hand.
 struct Compiler<'a> {
     scope: &'a Scope<'a>,
-    /// `None` outside of a statement.
+    /// The state of the enclosing `SELECT`; `None` for an expression that stands alone.
     statement: Option<&'a StatementState<'a>>,
     /// The fields of a record, which take the place of the scope's names.
     paths: Option<&'a Paths>,
     operations_left: Cell<usize>,
-    /// The memory of the regular expressions so far.
+    /// The bytes that the regular expressions compiled so far take.
     regex_bytes: Cell<usize>,
-    /// The memory of the constants of parameters so far.
+    /// The bytes that the parameters copied into constants so far take.
     parameter_bytes: Cell<usize>,
+    /// The last name that was not found in the schema.
     unknown_column: Cell<Option<String>>,
     /// Collects the aggregates of a query; `None` where they are refused.
     aggregates: Cell<Option<&'a Aggregates>>,
@@ -106,6 +122,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
+    /// Compiles an expression within the limits, and folds it if it is constant. All operands are compiled
+    /// through here.
     fn expr(&self, tree: &Expr, depth: usize) -> Result<Typed> {
         if depth > MAX_DEPTH {
             return Err(Error::invalid(format!("the expression nests deeper than {MAX_DEPTH}")));
@@ -114,43 +132,54 @@ impl<'a> Compiler<'a> {
             return Err(Error::invalid(format!("the expression has more than {MAX_OPERATIONS} operations")));
         };
         self.operations_left.set(left);
+
         let (node, value_type) = self.unfolded(tree, depth + 1)?;
         Ok((folded(node), value_type))
     }
 
+    /// Compiles an expression by its kind, without folding the result.
     fn unfolded(&self, tree: &Expr, depth: usize) -> Result<Typed> {
         match tree {
             Expr::Nested(inner) => self.expr(inner, depth),
-            Expr::Identifier(name) => self.alias(name, depth).unwrap_or_else(|| self.name(name)),
+            Expr::Identifier(name) => match self.alias(name, depth) {
+                Some(aliased) => aliased,
+                None => self.name(name),
+            },
             Expr::Value(literal) => match self.placeholder(tree)? {
-                Some(parameter) => self.parameter(parameter).map_err(|error| error.within(format_args!("`{literal}`"))),
+                Some(parameter) => {
+                    self.parameter(parameter).map_err(|error| error.within(format_args!("`{literal}`")))
+                }
                 None => constant(literal),
             },
             Expr::TypedString(typed) => match Target::of(&typed.data_type) {
                 Some(Target::Time(to)) => timestamp_literal(&typed.value, to),
                 _ => Err(unsupported(tree)),
             },
-            Expr::Interval(_) | Expr::Cast { data_type: DataType::Interval { .. }, .. } => self.interval(tree, depth),
+            Expr::Interval(_) | Expr::Cast { data_type: DataType::Interval { .. }, .. } => {
+                self.interval(tree, depth)
+            }
             Expr::UnaryOp { op, expr } => self.unary(*op, expr, depth),
             Expr::BinaryOp { left, op, right } => match op {
                 BinaryOperator::And | BinaryOperator::Or => self.junction(tree, op, depth),
                 _ => self.binary(left, op, right, depth),
             },
-            Expr::IsNull(of) => self.is_null(of, false, depth),
-            Expr::IsNotNull(of) => self.is_null(of, true, depth),
+            Expr::IsNull(operand) => self.is_null(operand, false, depth),
+            Expr::IsNotNull(operand) => self.is_null(operand, true, depth),
             Expr::IsDistinctFrom(left, right) => self.is_distinct(left, right, false, depth),
             Expr::IsNotDistinctFrom(left, right) => self.is_distinct(left, right, true, depth),
-            Expr::IsTrue(of) => self.is(of, true, false, depth),
-            Expr::IsNotTrue(of) => self.is(of, true, true, depth),
-            Expr::IsFalse(of) => self.is(of, false, false, depth),
-            Expr::IsNotFalse(of) => self.is(of, false, true, depth),
+            Expr::IsTrue(operand) => self.is(operand, true, false, depth),
+            Expr::IsNotTrue(operand) => self.is(operand, true, true, depth),
+            Expr::IsFalse(operand) => self.is(operand, false, false, depth),
+            Expr::IsNotFalse(operand) => self.is(operand, false, true, depth),
             Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated, depth),
             Expr::Between { expr, negated, low, high } => self.between([expr, low, high], *negated, depth),
             Expr::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.like(expr, pattern, escape_char.as_deref(), [*negated, false], depth)
+                let options = LikeOptions { negated: *negated, ignore_case: false };
+                self.like(expr, pattern, escape_char.as_deref(), options, depth)
             }
             Expr::ILike { negated, any: false, expr, pattern, escape_char } => {
-                self.like(expr, pattern, escape_char.as_deref(), [*negated, true], depth)
+                let options = LikeOptions { negated: *negated, ignore_case: true };
+                self.like(expr, pattern, escape_char.as_deref(), options, depth)
             }
             Expr::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), depth)
@@ -161,8 +190,10 @@ impl<'a> Compiler<'a> {
             }
             Expr::Extract { field, expr, .. } => match Field::of(field) {
                 Some(field) => self.extract(field, expr, depth),
-                None => Err(Error::invalid(format!("EXTRACT does not support {field}{}", at(expr)))
-                    .hint("expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY or EPOCH")),
+                None => Err(Error::invalid(format!("EXTRACT does not support {field}{}", at(expr))).hint(
+                    "expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, \
+                         DOY or EPOCH",
+                )),
             },
             Expr::Ceil { expr, field } => self.rounding("ceil", expr, field, depth),
             Expr::Floor { expr, field } => self.rounding("floor", expr, field, depth),
@@ -179,13 +210,16 @@ impl<'a> Compiler<'a> {
             Expr::CompoundIdentifier(names) => self.qualified(names),
             Expr::CompoundFieldAccess { root, access_chain } => self.subscript(root, access_chain, depth),
             Expr::AnyOp { left, .. } | Expr::AllOp { left, .. } => {
-                Err(unsupported(left).hint("in place of ANY and ALL, write `x IN (:list)` or `x NOT IN (:list)`"))
+                Err(unsupported(left)
+                    .hint("in place of ANY and ALL, write `x IN (:list)` or `x NOT IN (:list)`"))
             }
             Expr::Array(array) => self.vector(&array.elem, depth),
             _ => Err(unsupported(tree)),
         }
     }
 
+    /// Resolves an unqualified name: a field of a record, the key, `this` (the value of a plain map), or a
+    /// column.
     fn name(&self, name: &Ident) -> Result<Typed> {
         if let Some(paths) = self.paths {
             return Ok(paths.resolve(name));
@@ -193,11 +227,13 @@ impl<'a> Compiler<'a> {
         if let Some(resolved) = self.statement_name(name) {
             return resolved;
         }
+
         let position = position(name.span.start);
         if name.value == "__key" || self.scope.key_name == Some(&name.value) {
             let declared = self.scope.key;
             return Ok((Node::Key { declared }, Type::of_key(self.scope.key)));
         }
+
         let Some(schema) = self.scope.schema else {
             return match name.value.as_str() {
                 "this" => Ok((Node::This, Type::Bytes)),
@@ -209,40 +245,43 @@ impl<'a> Compiler<'a> {
             return Err(Error::invalid(format!("`this` is the value of a plain map{position}"))
                 .hint("this map has columns: name one of them"));
         }
-        let column = schema
-            .require(&name.value)
-            .inspect_err(|_| self.unknown_column.set(Some(name.value.clone())))
-            .map_err(|error| Error { message: format!("{}{position}", error.message).into(), ..error })?;
-        Ok((Node::Column(column), Type::of_column(schema.columns()[column].kind)))
+
+        match schema.require(&name.value) {
+            Ok(column) => Ok((Node::Column(column), Type::of_column(schema.columns()[column].kind))),
+            Err(error) => {
+                self.unknown_column.set(Some(name.value.clone()));
+                Err(Error { message: format!("{}{position}", error.message).into(), ..error })
+            }
+        }
     }
 
-    fn unary(&self, op: UnaryOperator, of: &Expr, depth: usize) -> Result<Typed> {
-        // The least integer has no positive counterpart to negate.
-        if let (UnaryOperator::Minus, Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. })) =
-            (op, of)
+    fn unary(&self, op: UnaryOperator, operand: &Expr, depth: usize) -> Result<Typed> {
+        // A minus sign is parsed together with the digits that follow it. Otherwise `-9223372036854775808`
+        // would not be an integer, because its magnitude does not fit an `i64`.
+        if op == UnaryOperator::Minus
+            && let Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) = operand
             && let Ok(number) = format!("-{digits}").parse()
         {
             return Ok((Node::Constant(Value::Int(number)), Type::Int));
         }
+
         let demand = if op == UnaryOperator::Not { Demand::Bool } else { Demand::Number };
-        let (node, value_type) = self.operand(of, demand, depth)?;
+        let (node, value_type) = self.operand(operand, demand, depth)?;
+        let is_number = value_type.is_numeric() || value_type == Type::Null;
         match op {
             UnaryOperator::Not if matches!(value_type, Type::Bool | Type::Null) => {
                 Ok((Node::Not(node.boxed()), Type::Bool))
             }
-            UnaryOperator::Plus if value_type.is_numeric() || value_type == Type::Null => {
-                Ok((node, value_type))
-            }
-            UnaryOperator::Minus if value_type.is_numeric() || value_type == Type::Null => {
-                Ok(Function::Negate.of([node], value_type))
-            }
+            UnaryOperator::Plus if is_number => Ok((node, value_type)),
+            UnaryOperator::Minus if is_number => Ok(Function::Negate.of([node], value_type)),
             UnaryOperator::Not | UnaryOperator::Plus | UnaryOperator::Minus => {
-                Err(Error::invalid(format!("{op} takes no {value_type}{}", at(of))))
+                Err(Error::invalid(format!("{op} takes no {value_type}{}", at(operand))))
             }
-            _ => Err(Error::invalid(format!("the operator {op} is not supported{}", at(of)))),
+            _ => Err(Error::invalid(format!("the operator {op} is not supported{}", at(operand)))),
         }
     }
 
+    /// Compiles an expression that must be a boolean or null.
     fn condition(&self, tree: &Expr, depth: usize) -> Result<Node> {
         match self.operand(tree, Demand::Bool, depth)? {
             (node, Type::Bool | Type::Null) => Ok(node),
@@ -251,6 +290,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
+/// Compiles a literal. A number that does not fit an `i64` becomes a float.
 fn constant(literal: &ValueWithSpan) -> Result<Typed> {
     let position = position(literal.span.start);
     let (value, value_type) = match &literal.value {
@@ -277,6 +317,7 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
     Ok((Node::Constant(value), value_type))
 }
 
+/// Compiles a literal such as `TIMESTAMP '2024-01-31'` to a constant of the time type `to`.
 fn timestamp_literal(literal: &ValueWithSpan, to: Type) -> Result<Typed> {
     match &literal.value {
         Literal::SingleQuotedString(text) => {
@@ -286,6 +327,7 @@ fn timestamp_literal(literal: &ValueWithSpan, to: Type) -> Result<Typed> {
     }
 }
 
+/// Parses a text as a value of the time type `to`. An error names the text's `location` in the expression.
 fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
     parse_time(text, to).map_err(|fault| match fault {
         Fault::Argument((what, hint)) => Error::invalid(format!("{what}{}", position(location))).hint(*hint),
@@ -294,12 +336,15 @@ fn timestamp(text: &str, to: Type, location: Location) -> Result<Timestamp> {
     })
 }
 
-/// Constant folding, with work and memory in proportion to the operands. An operation that needs more, fails
-/// or gives NaN is left to evaluation.
+/// Constant folding: replaces an operation on constants by its value.
+///
+/// The work and the memory stay in proportion to the operands. An operation that needs more, fails or gives
+/// NaN is left to evaluation.
 fn folded(node: Node) -> Node {
     if !node.is_foldable() {
         return node;
     }
+
     let mut bytes = 0;
     node.each_operand(&mut |operand| {
         if let Node::Constant(value) = operand {
@@ -309,21 +354,23 @@ fn folded(node: Node) -> Node {
     if bytes > MAX_FOLD_BYTES {
         return node;
     }
+
     let steps = StepBudget::new((FOLD_STEPS + FOLD_BYTE_STEPS * bytes) as u64);
-    let nothing = Source::plain(&[], KeyRef::I64(0), &steps).strict();
-    let value = eval(&node, &nothing)
-        .ok()
-        .filter(|value| value.heap_bytes() <= bytes + FOLD_GROWTH)
-        .map(Value::into_owned);
+    let empty_row = Source::plain(&[], KeyRef::I64(0), &steps).strict();
+    let value = match eval(&node, &empty_row) {
+        Ok(value) if value.heap_bytes() <= bytes + FOLD_GROWTH => Some(value.into_owned()),
+        _ => None,
+    };
     value.map_or(node, Node::Constant)
 }
 
-/// An implicit cast.
+/// Wraps a node of the type `from` in an implicit cast.
 pub(super) fn converted(node: Node, from: Type, to: Target) -> Node {
-    folded(Function::Cast { from, to, or_null: false }.of([node], to.value_type()).0)
+    let (cast, _) = Function::Cast { from, to, or_null: false }.of([node], to.value_type());
+    folded(cast)
 }
 
-/// A number as a float where floats are expected.
+/// Casts a number to a float if the expected type `to` calls for that. Any other node is returned as it is.
 fn widened(node: Node, from: Type, to: Type) -> Node {
     match (from.base(), to.base()) {
         _ if to == Type::Number => node,
@@ -389,11 +436,12 @@ fn start(mut tree: &Expr) -> Location {
     }
 }
 
+/// The position of a tree, formatted as the suffix of an error message.
 fn at(tree: &Expr) -> String {
     position(start(tree))
 }
 
-/// The arguments of a call, if there are `N`.
+/// The compiled arguments of a call without their syntax trees; `None` unless there are exactly `N`.
 fn exactly<const N: usize>(arguments: Vec<(Typed, &Expr)>) -> Option<[Typed; N]> {
     Some(<[_; N]>::try_from(arguments).ok()?.map(|(typed, _)| typed))
 }

@@ -1,4 +1,8 @@
-//! Binary operators, `CASE`, casts and functions.
+//! Compiles binary operators, `CASE`, casts and calls of functions.
+//!
+//! Calls are looked up by name in the function table, and dispatched to the code that checks their arguments.
+//! Operators and special syntax that stand for a function, such as `->` or `CEIL`, take the same path.
+//! Compiled arguments are passed around with their syntax trees, which give error messages their position.
 
 use embergrid_types::{Error, Result, nearest, shown_name};
 use sqlparser::ast::{
@@ -29,7 +33,8 @@ use crate::expr::{
     value::{Type, Value},
 };
 
-/// Usual functions of analysts that the grid lacks. The nearest name would only mislead.
+/// Common analytical functions that the grid lacks. Suggesting the nearest name for these would mislead, so
+/// the error points to DuckDB.
 const LEFT_TO_DUCKDB: [&str; 9] =
     ["array_agg", "corr", "covar_pop", "covar_samp", "cube", "histogram", "list", "mode", "rollup"];
 
@@ -68,6 +73,7 @@ impl Compiler<'_> {
         self.comparison(comparison, left, right, depth)
     }
 
+    /// Compiles `CASE WHEN condition ..`, or with an `operand` the simple form `CASE operand WHEN value ..`.
     pub(super) fn case(
         &self,
         operand: Option<&Expr>,
@@ -75,47 +81,61 @@ impl Compiler<'_> {
         otherwise: Option<&Expr>,
         depth: usize,
     ) -> Result<Typed> {
+        // The `ELSE` result is brought to the common type with the others, and then split off again.
         let results = conditions.iter().map(|when| &when.result).chain(otherwise);
         let results = results.map(|tree| Ok((self.expr(tree, depth)?, tree))).collect::<Result<_>>()?;
         let (mut results, value_type) = joined(results)?;
-        let otherwise = match otherwise {
-            Some(_) => results.pop(),
-            None => None,
-        };
+        let otherwise = if otherwise.is_some() { results.pop() } else { None };
         let otherwise = otherwise.unwrap_or(Node::Constant(Value::Null)).boxed();
+
         let conditions = conditions.iter().map(|when| &when.condition);
-        let Some(of) = operand else {
-            let tests = conditions.map(|tree| self.condition(tree, depth)).collect::<Result<Vec<_>>>()?;
-            return Ok((
-                Node::Case { branches: tests.into_iter().zip(results).collect(), otherwise },
-                value_type,
-            ));
+        let node = match operand {
+            None => {
+                let tests = conditions.map(|tree| self.condition(tree, depth)).collect::<Result<Vec<_>>>()?;
+                let branches = tests.into_iter().zip(results).collect();
+                Node::Case { branches, otherwise }
+            }
+            Some(operand) => {
+                let (operand, tests) = self.comparands(operand, conditions, depth)?;
+                let branches = tests.into_iter().zip(results).collect();
+                Node::SimpleCase { of: operand.boxed(), branches, otherwise }
+            }
         };
-        let (node, tests) = self.comparands(of, conditions, depth)?;
-        let branches = tests.into_iter().zip(results).collect();
-        Ok((Node::SimpleCase { of: node.boxed(), branches, otherwise }, value_type))
+        Ok((node, value_type))
     }
 
-    pub(super) fn cast(&self, of: &Expr, data_type: &DataType, or_null: bool, depth: usize) -> Result<Typed> {
+    /// Compiles an explicit cast. With `or_null`, as for `TRY_CAST`, a value that does not convert gives
+    /// null.
+    pub(super) fn cast(
+        &self,
+        operand: &Expr,
+        data_type: &DataType,
+        or_null: bool,
+        depth: usize,
+    ) -> Result<Typed> {
+        // There is no JSON type, so a cast to it is an extraction of the whole document.
         if matches!(data_type, DataType::JSON | DataType::JSONB) && !or_null {
-            return json::extraction(Output::Json, (self.operand(of, Demand::Text, depth)?, of), None);
+            let document = self.operand(operand, Demand::Text, depth)?;
+            return json::extraction(Output::Json, (document, operand), None);
         }
-        let (node, from) = self.expr(of, depth)?;
+
+        let (node, from) = self.expr(operand, depth)?;
         let Some(to) = Target::of(data_type) else {
-            return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(of))).hint(
-                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, NUMERIC, VARCHAR, DATE, TIMESTAMP and TIMESTAMPTZ",
+            return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(operand))).hint(
+                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, NUMERIC, VARCHAR, \
+                 DATE, TIMESTAMP and TIMESTAMPTZ",
             ));
         };
         if !to.takes(from) {
-            let error = Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(of)));
-            return Err(if from.is_interval() {
-                error.hint("CAST(.. AS BIGINT) gives its milliseconds")
-            } else {
-                error
-            });
+            let mut error = Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(operand)));
+            if from.is_interval() {
+                error = error.hint("CAST(.. AS BIGINT) gives its milliseconds");
+            }
+            return Err(error);
         }
+
         let value_type = match (from, to) {
-            // They are exact already.
+            // Decimals and integers are exact already, so `NUMERIC` leaves their values as they are.
             (Type::Decimal(_), Target::NUMERIC) => return Ok((node, from)),
             (_, Target::NUMERIC) if from.base() == Type::Int => return Ok((node, Type::Whole)),
             // An epoch number is an instant.
@@ -125,24 +145,29 @@ impl Compiler<'_> {
         Ok(Function::Cast { from, to, or_null }.of([node], value_type))
     }
 
-    /// `CEIL` and `FLOOR`, which sqlparser sets apart from functions.
+    /// `CEIL` and `FLOOR`, which sqlparser does not parse as ordinary calls.
     pub(super) fn rounding(
         &self,
         name: &str,
-        of: &Expr,
+        operand: &Expr,
         field: &CeilFloorKind,
         depth: usize,
     ) -> Result<Typed> {
         match field {
-            CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => self.call(name, &[of], &at(of), depth),
-            _ => Err(Error::invalid(format!("{name} takes one number{}", at(of)))),
+            CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => {
+                self.call(name, &[operand], &at(operand), depth)
+            }
+            _ => Err(Error::invalid(format!("{name} takes one number{}", at(operand)))),
         }
     }
 
+    /// Compiles the syntax `name(..)`: an aggregate, `predict`, or a scalar function.
     pub(super) fn function(&self, call: &Call, depth: usize) -> Result<Typed> {
-        let tree_at = call.name.0.first().and_then(|part| part.as_ident());
-        let position = tree_at.map(|name| super::position(name.span.start)).unwrap_or_default();
+        let ident = call.name.0.first().and_then(|part| part.as_ident());
+        let position = ident.map(|name| super::position(name.span.start)).unwrap_or_default();
         let unsupported = || Error::invalid(format!("this kind of function is not supported{position}"));
+
+        // No function takes a qualified name, `OVER`, `IGNORE NULLS` or a second list of arguments.
         let ([name], None, None, FunctionArguments::None) =
             (call.name.0.as_slice(), &call.over, call.null_treatment, &call.parameters)
         else {
@@ -155,20 +180,27 @@ impl Compiler<'_> {
             FunctionArguments::None => return self.call(&name, &[], &position, depth),
             FunctionArguments::Subquery(_) => return Err(unsupported()),
         };
+
         if let Some(entry) = aggregate::Entry::named(&name) {
             return self.aggregate((&name, entry), call, list, &position, depth);
         }
+
+        // Only aggregates take clauses such as `FILTER`, or `DISTINCT`.
         let has_clauses = call.filter.is_some() || !call.within_group.is_empty() || !list.clauses.is_empty();
         if has_clauses || list.duplicate_treatment.is_some() {
             return Err(unsupported());
         }
-        if let Some(ident) = tree_at.filter(|_| name == "predict") {
+
+        if name == "predict"
+            && let Some(ident) = ident
+        {
             return self.predict(ident, &list.args, depth);
         }
         let arguments = list.args.iter().map(argument).collect::<Result<Vec<_>>>()?;
         self.call(&name, &arguments, &position, depth)
     }
 
+    /// Compiles a call of the scalar function `name`. `position` is the suffix for error messages.
     pub(super) fn call(
         &self,
         name: &str,
@@ -181,28 +213,35 @@ impl Compiler<'_> {
             typed.push((self.expr(tree, depth)?, *tree));
         }
         let entry = Entry::named(name).ok_or_else(|| unknown(name, position, self.statement.is_some()))?;
-        let mut typed = Vec::from_iter(
-            typed
-                .into_iter()
-                .enumerate()
-                .map(|(index, (value, tree))| (demanded(value, entry.callee.demand(index)), tree)),
-        );
+
+        // The fields of a record have no types of their own, and take those that the function demands.
+        let mut typed: Vec<_> = typed
+            .into_iter()
+            .enumerate()
+            .map(|(index, (value, tree))| (demanded(value, entry.callee.demand(index)), tree))
+            .collect();
+
         let wrong = |expected: &str| {
             Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))
         };
         match (entry.callee, typed.len()) {
-            (Callee::Coalesce, 1..) => joined(typed).map(|(of, value_type)| (Node::Coalesce(of), value_type)),
+            (Callee::Coalesce, 1..) => {
+                let (operands, value_type) = joined(typed)?;
+                Ok((Node::Coalesce(operands), value_type))
+            }
             (Callee::Concat, 1..) => concatenation(typed, true),
             (Callee::Extreme { greatest }, 1..) => {
-                if let Some(((_, other @ Type::Vector(_)), _)) =
-                    typed.iter().find(|((_, of), _)| matches!(of, Type::Vector(_)))
-                {
-                    return Err(Error::invalid(format!("{name} takes no {other}{position}")));
+                for ((_, other), _) in &typed {
+                    if matches!(other, Type::Vector(_)) {
+                        return Err(Error::invalid(format!("{name} takes no {other}{position}")));
+                    }
                 }
+
                 let demand = among_compared(typed.iter())?;
                 let typed = typed.into_iter().map(|(value, tree)| (demanded(value, demand), tree)).collect();
-                joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
+                let (operands, value_type) = joined(typed)?;
+                Ok((Node::Extreme { of: operands, greatest }, value_type))
             }
             (Callee::Coalesce | Callee::Concat | Callee::Extreme { .. }, _) => {
                 Err(wrong("one value at least"))
@@ -218,20 +257,20 @@ impl Compiler<'_> {
             (Callee::Json(output), 2) => json::extraction(output, typed.remove(0), typed.pop()),
             (Callee::Json(_), _) => Err(wrong("a text and a path")),
             (Callee::Missing, _) => {
-                let [((of, _), _)] = <[_; 1]>::try_from(typed).map_err(|_| wrong("one value"))?;
-                Ok((Node::IsMissing(of.boxed()), Type::Bool))
+                let [((operand, _), _)] = <[_; 1]>::try_from(typed).map_err(|_| wrong("one value"))?;
+                Ok((Node::IsMissing(operand.boxed()), Type::Bool))
             }
             (Callee::Now, 0) => self.now(if name == "now" { "now()" } else { name }, position),
             (Callee::Pi, 0) => Ok((Node::Constant(Value::Float(std::f64::consts::PI)), Type::Float)),
             (Callee::Now | Callee::Pi, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
                 let values = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
-                let [of, equals] = with_typed_fields(values)?;
-                null_if(of, equals)
+                let [operand, equals] = with_typed_fields(values)?;
+                null_if(operand, equals)
             }
             (Callee::Regex, _) => {
-                let [(of, _), pattern] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two texts"))?;
-                self.regex(of, pattern, false)
+                let [(text, _), pattern] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two texts"))?;
+                self.regex(text, pattern, false)
             }
             (Callee::RegexExtract, _) => self.regex_extract(typed, wrong),
             (Callee::Epoch(_), 2) => {
@@ -248,63 +287,79 @@ impl Compiler<'_> {
     }
 }
 
-fn null_if(of: (Typed, &Expr), equals: (Typed, &Expr)) -> Result<Typed> {
+/// `NULLIF(operand, equals)`.
+fn null_if(operand: (Typed, &Expr), equals: (Typed, &Expr)) -> Result<Typed> {
     let ((_, other), _) = equals;
-    let equals = Box::new([comparand_of(&of, equals)?]);
-    let ((of, value_type), _) = of;
-    // `a / NULLIF(b, 0.0)` has a fraction.
+    let equals = Box::new([comparand_of(&operand, equals)?]);
+    let ((operand, value_type), _) = operand;
+
+    // An integer that is compared with a fractional type no longer truncates in a division, so that
+    // `a / NULLIF(b, 0.0)` keeps its fraction.
     let is_promoted = value_type == Type::Int
         && matches!(other, Type::Whole | Type::Decimal(_) | Type::Single | Type::Float | Type::Number);
-    Ok((Node::NullIf { of: of.boxed(), equals }, if is_promoted { Type::Whole } else { value_type }))
+    let result = if is_promoted { Type::Whole } else { value_type };
+    Ok((Node::NullIf { of: operand.boxed(), equals }, result))
 }
 
-/// The error says what the arguments should be.
+/// Compiles a call of a mathematical function. The error says what the arguments should be.
 fn math_call(function: Math, arguments: Vec<(Typed, &Expr)>) -> std::result::Result<Typed, &'static str> {
-    let (of, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
-    let value_type = match (function, function.check(&types)?, of.get(1)) {
+    let (nodes, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
+    let value_type = match (function, function.check(&types)?, nodes.get(1)) {
+        // Rounding a decimal to a constant number of digits lowers its scale.
         (Math::Round, Type::Decimal(scale), Some(&Node::Constant(Value::Int(decimals)))) => {
             Type::Decimal(decimals.clamp(0, scale.into()) as u8)
         }
         (_, value_type, _) => value_type,
     };
-    Ok(Function::Math(function, types[0]).of(of, value_type))
+    Ok(Function::Math(function, types[0]).of(nodes, value_type))
 }
 
-/// `wrong` makes the error for arguments of other types.
+/// Compiles a call of a text function. `wrong` makes the error for arguments of unsuitable types.
 fn text_call(
     function: Text,
     arguments: Vec<(Typed, &Expr)>,
     position: &str,
     wrong: impl Fn(&str) -> Error,
 ) -> Result<Typed> {
-    let (of, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
+    let (nodes, types): (Vec<_>, Vec<_>) = arguments.into_iter().map(|(typed, _)| typed).unzip();
     let value_type = function.check(&types).map_err(wrong)?;
-    if let Err(Fault::Argument((what, hint))) = function.check_constants(&of, &types) {
+    if let Err(Fault::Argument((what, hint))) = function.check_constants(&nodes, &types) {
         return Err(Error::invalid(format!("{what}{position}")).hint(*hint));
     }
-    Ok(Function::Text(function).of(of, value_type))
+    Ok(Function::Text(function).of(nodes, value_type))
 }
 
-/// `TRY`; `None` unless it has one argument without aggregates, whose errors occur before it is evaluated.
+/// `TRY(operand)`; `None` unless there is one argument, without aggregates.
+///
+/// An aggregate is computed beforehand and read from a slot, so `TRY` could not catch its errors. In an
+/// expression over a record the slots hold fields instead, which are allowed.
 fn try_call(arguments: Vec<(Typed, &Expr)>, slots_are_fields: bool) -> Option<Typed> {
-    let [((of, value_type), _)] = <[_; 1]>::try_from(arguments).ok()?;
-    let has_slot = of.any(|node| matches!(node, Node::Slot(_)));
-    (slots_are_fields || !has_slot).then(|| (Node::Try(of.boxed()), value_type))
+    let [((operand, value_type), _)] = <[_; 1]>::try_from(arguments).ok()?;
+    let has_slot = operand.any(|node| matches!(node, Node::Slot(_)));
+    if has_slot && !slots_are_fields {
+        return None;
+    }
+    Some((Node::Try(operand.boxed()), value_type))
 }
 
-/// Brings results to their common type. A text in quotes among times is a time.
+/// Brings alternative results, such as those of a `CASE` or a `COALESCE`, to their common type.
 fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
     let demand = among_results(&results);
-    let mut results =
-        Vec::from_iter(results.into_iter().map(|(value, tree)| (demanded(value, demand), tree)));
-    let times = results.iter().map(|((_, of), _)| *of).filter(|of| of.is_time());
+    let mut results: Vec<_> =
+        results.into_iter().map(|(value, tree)| (demanded(value, demand), tree)).collect();
+
+    // A quoted text among times is a time, as in `COALESCE(time, '2024-01-31')`.
+    let times =
+        results.iter().map(|((_, value_type), _)| *value_type).filter(|value_type| value_type.is_time());
     if let Some(time) = times.reduce(|a, b| a.join(b).unwrap_or(a)) {
         for (typed, tree) in &mut results {
             if let Node::Constant(Value::Str(text)) = &typed.0 {
-                *typed = (Node::Constant(Value::Timestamp(timestamp(text, time, start(tree))?)), time);
+                let parsed = timestamp(text, time, start(tree))?;
+                *typed = (Node::Constant(Value::Timestamp(parsed)), time);
             }
         }
     }
+
     let mut whole = Type::Null;
     for ((_, value_type), tree) in &results {
         whole = whole.join(*value_type).ok_or_else(|| {
@@ -314,9 +369,12 @@ fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
             ))
         })?;
     }
-    Ok((results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect(), whole))
+
+    let nodes = results.into_iter().map(|((node, from), _)| widened(node, from, whole)).collect();
+    Ok((nodes, whole))
 }
 
+/// The expression of a positional argument. Named arguments and `*` are refused.
 pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
     match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) => Ok(tree),
@@ -325,10 +383,16 @@ pub(super) fn argument(argument: &FunctionArg) -> Result<&Expr> {
     }
 }
 
+/// The error for an unknown function. Its hint translates the functions of other SQL dialects, or else
+/// suggests the nearest name.
 fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
-    let names = || function_table::names().chain(aggregate::names().filter(|_| in_statement));
+    let mut names: Vec<&str> = function_table::names().collect();
+    if in_statement {
+        names.extend(aggregate::names());
+    }
+
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
-    match nearest(name, names()) {
+    match nearest(name, names.iter().copied()) {
         _ if in_statement && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
         _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
@@ -341,6 +405,6 @@ fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
             "DuckDB has it: in Python, `grid.duckdb()` gives a connection in which every map is a table",
         ),
         Some(near) => error.hint(format!("did you mean `{near}`?")),
-        None => error.hint(format!("functions are {}", names().collect::<Vec<_>>().join(", "))),
+        None => error.hint(format!("functions are {}", names.join(", "))),
     }
 }

@@ -1,4 +1,5 @@
-//! Placeholders, which compile to the constants of their parameters.
+//! Compiles placeholders such as `:limit`. The values of the parameters are known at compile time, so each
+//! use of one becomes a constant. The memory of these copies is limited.
 
 use embergrid_base::row::Parameter;
 use embergrid_types::{Error, Result, check_expression_length};
@@ -11,7 +12,7 @@ use crate::expr::{
     parameter::{constant, find},
 };
 
-/// The most memory for the constants of parameters. Each use of a parameter copies it.
+/// The maximum bytes of all constants that are made from parameters. Each use of a parameter copies it.
 const MAX_BYTES: usize = 16 << 20;
 
 impl<'a> Compiler<'a> {
@@ -23,8 +24,8 @@ impl<'a> Compiler<'a> {
         find(self.scope.parameters, placeholder, span.start).map(Some)
     }
 
-    /// Compiles a parameter that stands alone. A text may become a pattern, which takes as much memory as
-    /// that of a literal.
+    /// Compiles a parameter that stands alone. A text that is short enough may become a pattern, so it is
+    /// also charged the memory that a compiled literal of its length can take.
     pub(super) fn parameter(&self, parameter: &Parameter) -> Result<Typed> {
         if let Parameter::Str(text) = parameter
             && check_expression_length(text).is_ok()
@@ -34,13 +35,14 @@ impl<'a> Compiler<'a> {
         self.element(parameter)
     }
 
-    /// Compiles one element of a list.
+    /// Compiles one value to a constant: an element of a list parameter, or a parameter that stands alone.
     pub(super) fn element(&self, parameter: &Parameter) -> Result<Typed> {
         let (value, value_type) = constant(parameter)?;
         self.charge(size_of::<Comparand>() + value.heap_bytes())?;
         Ok((Node::Constant(value), value_type))
     }
 
+    /// Counts memory against [`MAX_BYTES`].
     fn charge(&self, bytes: usize) -> Result<()> {
         self.parameter_bytes.update(|before| before + bytes);
         if self.parameter_bytes.get() <= MAX_BYTES {

@@ -1,4 +1,10 @@
-//! Name resolution for a `SELECT`: `*`, aliases, positions and group keys.
+//! Compiles the clauses of a `SELECT`, and resolves what they refer to: `*`, aliases, positions in the select
+//! list, and group keys.
+//!
+//! Every clause is first compiled as an expression on rows. If the query has groups, the select list,
+//! `HAVING` and `ORDER BY` are then rewritten as expressions on groups. These read *slots*: the values of a
+//! group, which are its keys followed by its aggregates. A column that is left over after the rewrite is
+//! neither grouped nor aggregated, which is an error.
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,6 +27,8 @@ use crate::expr::{
 /// The most references to the select list, by alias or position. Each compiles its expression again.
 const MAX_REFERENCES: usize = 64;
 
+/// Compiles a statement, or stops at a call of `predict` whose constant value the caller has to compute
+/// first.
 pub(in crate::expr) fn select(
     parsed: &ParsedSelect,
     scope: &Scope<'_>,
@@ -31,38 +39,51 @@ pub(in crate::expr) fn select(
     let pending = RefCell::default();
     let state = StatementState { context, qualifier, attachments, pending };
     let compiled = clauses(parsed, scope, &state);
+
+    // Such a call has ended the compilation with an error that is not meant for the user.
     match state.pending.take() {
         Some((site, prediction)) => Ok(Staged::Needs(site, prediction)),
         None => compiled.map(Staged::Ready),
     }
 }
 
+/// Compiles all clauses. Between them, it switches on and off the compiler's access to aggregates and
+/// aliases.
 fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>) -> Result<Select> {
     let names =
         if state.qualifier.is_some() { map_names(scope, state.context.began_under) } else { Vec::new() };
     let list = select_list(&parsed.items, &names, state.qualifier)?;
     let aliases = Aliases::new(&list, &names);
+
+    // `WHERE` sees neither aggregates nor aliases.
     let new_compiler = || Compiler { statement: Some(state), ..Compiler::new(scope, MAX_OPERATIONS) };
     let compiler = new_compiler();
     let filter = parsed.filter.as_ref().map(|term| compiler.filter(term, state)).transpose()?;
 
+    // The select list may contain aggregates. Their slots follow those of the keys, so the keys are counted
+    // first.
     let key_terms = key_terms(parsed, &aliases, &new_compiler())?;
     let aggregates = Aggregates { first_slot: key_terms.len(), ..Aggregates::default() };
     compiler.aggregates.set(Some(&aggregates));
     let outputs = each(&list, |(_, term)| compiler.term(term))?;
+
+    // `HAVING` and `ORDER BY` may also use the aliases of the select list.
     compiler.aliases.set(Some(&aliases));
     let having = parsed.having.as_ref().map(|term| compiler.term(term)).transpose()?;
     let order = match &parsed.order_by {
         OrderBy::Terms(terms) => {
             each(terms, |(term, direction)| Ok((compiler.key(aliases.sort_term(term)?)?, *direction)))?
         }
-        OrderBy::All(direction) => {
-            each(&outputs, |expr| check_key(expr).map(|()| (expr.clone(), *direction)))?
-        }
+        OrderBy::All(direction) => each(&outputs, |expr| {
+            check_key(expr)?;
+            Ok((expr.clone(), *direction))
+        })?,
     };
-    compiler.aggregates.set(None);
 
+    // `GROUP BY` may use aliases, but no aggregates.
+    compiler.aggregates.set(None);
     let keys = each(&key_terms, |term| compiler.key(term))?;
+
     let aggregates = aggregates.found.take();
     let has_groups = !keys.is_empty() || !aggregates.is_empty() || having.is_some();
     if parsed.is_distinct {
@@ -79,11 +100,14 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
         filter,
         order,
     };
+
+    // `SELECT DISTINCT` without groups is the same as grouping by all outputs.
     let keys = match (has_groups, parsed.is_distinct) {
         (false, false) => return Ok(select),
         (false, true) => select.outputs.iter().map(|(_, expr)| expr.clone()).collect(),
         (true, _) => keys,
     };
+
     let regroup = |expr: &Expr| over_groups(expr, &keys, scope).map_err(|column| ungrouped(expr, column));
     let having = having.map(|expr| Predicate::new(regroup(&expr)?)).transpose()?;
     Ok(Select {
@@ -94,7 +118,10 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
     })
 }
 
-/// The terms of `GROUP BY`. `trial` refuses aggregates, which tells them from the other terms.
+/// The terms of `GROUP BY`, with positions resolved.
+///
+/// `GROUP BY ALL` takes the terms of the select list that read the row and contain no aggregate. To find
+/// them, each term is compiled with `trial`, a separate compiler that refuses aggregates.
 fn key_terms<'a>(
     parsed: &'a ParsedSelect,
     aliases: &Aliases<'a>,
@@ -109,21 +136,30 @@ fn key_terms<'a>(
     }
 }
 
-/// Checks that the rows of `SELECT DISTINCT` can be compared, and that equal ones have one place in the
-/// order.
+/// Checks that the rows of `SELECT DISTINCT` can be compared, and that the outputs determine the sort order.
+/// In `SELECT DISTINCT a .. ORDER BY b`, equal rows could have different places.
 fn check_distinct(outputs: &[Expr], order: &[(Expr, Direction)], scope: &Scope<'_>) -> Result<()> {
-    outputs.iter().try_for_each(check_key)?;
-    let is_undetermined = |expr: &&Expr| {
-        let is_output = outputs.iter().any(|output| output.node() == expr.node());
+    for output in outputs {
+        check_key(output)?;
+    }
+
+    for (expr, _) in order {
+        if outputs.iter().any(|output| output.node() == expr.node()) {
+            continue;
+        }
         let has_aggregate = expr.node().any(|node| matches!(node, Node::Slot(_)));
-        !is_output && (has_aggregate || over_groups(expr, outputs, scope).is_err())
-    };
-    order.iter().map(|(expr, _)| expr).find(is_undetermined).map_or(Ok(()), |expr| {
-        Err(Error::invalid(format!("SELECT DISTINCT cannot be sorted by `{}`", shown_name(expr.text())))
-            .hint("add it to the select list"))
-    })
+        if has_aggregate || over_groups(expr, outputs, scope).is_err() {
+            return Err(Error::invalid(format!(
+                "SELECT DISTINCT cannot be sorted by `{}`",
+                shown_name(expr.text())
+            ))
+            .hint("add it to the select list"));
+        }
+    }
+    Ok(())
 }
 
+/// Checks that rows can be grouped or sorted by an expression.
 fn check_key(expr: &Expr) -> Result<()> {
     match expr.value_type() {
         Type::Vector(_) => Err(Error::invalid(format!(
@@ -134,11 +170,13 @@ fn check_key(expr: &Expr) -> Result<()> {
     }
 }
 
-fn each<'a, T, U>(all: &'a [T], convert: impl FnMut(&'a T) -> Result<U>) -> Result<Vec<U>> {
-    all.iter().map(convert).collect()
+/// Converts each item, and stops at the first error.
+fn each<'a, T, U>(items: &'a [T], convert: impl FnMut(&'a T) -> Result<U>) -> Result<Vec<U>> {
+    items.iter().map(convert).collect()
 }
 
-/// The names that `*` stands for.
+/// The names that `*` stands for: the key, and the visible columns of the schema `began_under`. Columns that
+/// the map has gained since the query began are left out, so that the query keeps its meaning.
 fn map_names<'s>(scope: &Scope<'s>, began_under: Option<SchemaId>) -> Vec<&'s str> {
     let key = scope.key_name.unwrap_or("__key");
     let Some(schema) = scope.schema else { return vec![key, "this"] };
@@ -147,7 +185,7 @@ fn map_names<'s>(scope: &Scope<'s>, began_under: Option<SchemaId>) -> Vec<&'s st
     [key].into_iter().chain(columns.map(|column| column.name.as_str())).collect()
 }
 
-/// Expands `*`.
+/// The name and the term of each column of the result, with `*` expanded.
 fn select_list<'a>(
     items: &'a [Item],
     map_names: &[&'a str],
@@ -177,13 +215,16 @@ fn select_list<'a>(
 /// The names of the result's columns. Clients read them by name, so a repeated `x` becomes `x_1`, as in
 /// DuckDB's frames.
 fn unique_names(list: &[(&str, Term)]) -> impl Iterator<Item = String> {
-    let mut taken = BTreeSet::from_iter(list.iter().map(|(name, _)| (*name).to_owned()));
+    let mut taken: BTreeSet<String> = list.iter().map(|(name, _)| (*name).to_owned()).collect();
+    // The last suffix that was tried for each name so far.
     let mut suffixes = BTreeMap::<&str, usize>::new();
     list.iter().map(move |(name, _)| {
         let Some(suffix) = suffixes.get_mut(name) else {
             suffixes.insert(name, 0);
             return (*name).to_owned();
         };
+
+        // Skip the names that are taken: the list may have an `x_1` of its own.
         loop {
             *suffix += 1;
             let numbered = format!("{name}_{suffix}");
@@ -194,31 +235,41 @@ fn unique_names(list: &[(&str, Term)]) -> impl Iterator<Item = String> {
     })
 }
 
+/// The column of the result that holds the values of an expression.
 fn column(name: String, expr: &Expr) -> Column {
     let kind = if expr.value_type() == Type::Single { Kind::F32 } else { expr.kind().unwrap_or(Kind::I64) };
     Column::new(name, kind).nullable()
 }
 
-/// Rewrites an expression on rows as one on groups. The error is a column that it reads outside of the keys;
-/// none for an attachment.
+/// Rewrites an expression on rows as one on groups, which reads the `keys` from their slots.
+///
+/// It fails if the expression reads the row outside of the keys. The error is the name of such a column, or
+/// `None` for a value that is attached to the row, such as a prediction.
 fn over_groups<'s>(
     expr: &Expr,
     keys: &[Expr],
     scope: &Scope<'s>,
 ) -> std::result::Result<Expr, Option<&'s str>> {
     let mut node = expr.node().clone();
-    let mut ungrouped = None;
     replace_keys(&mut node, keys);
+
+    let mut ungrouped = None;
     node.walk(&mut |node| match node {
-        Node::Column(at) => ungrouped = Some(scope.schema.map(|schema| schema.columns()[*at].name.as_str())),
+        Node::Column(column) => {
+            ungrouped = Some(scope.schema.map(|schema| schema.columns()[*column].name.as_str()));
+        }
         Node::Key { .. } => ungrouped = Some(scope.key_name.or(Some("__key"))),
         Node::This => ungrouped = Some(Some("this")),
         Node::Attached(_) => ungrouped = Some(None),
         _ => {}
     });
-    ungrouped.map_or_else(|| Ok(Expr::new(expr.text().into(), (node, expr.value_type()), None)), Err)
+    match ungrouped {
+        Some(column) => Err(column),
+        None => Ok(Expr::new(expr.text().into(), (node, expr.value_type()), None)),
+    }
 }
 
+/// Turns an error of [`over_groups`] into one for the user.
 fn ungrouped(expr: &Expr, column: Option<&str>) -> Error {
     let text = shown_name(expr.text());
     let Some(column) = column else {
@@ -229,6 +280,7 @@ fn ungrouped(expr: &Expr, column: Option<&str>) -> Error {
         .hint(format!("add it to GROUP BY, or write for example min({column})"))
 }
 
+/// Replaces each subtree that equals a group key by the key's slot.
 fn replace_keys(node: &mut Node, keys: &[Expr]) {
     match keys.iter().position(|key| key.node() == node) {
         Some(slot) => *node = Node::Slot(slot),
@@ -239,8 +291,9 @@ fn replace_keys(node: &mut Node, keys: &[Expr]) {
 /// The select list, as `GROUP BY`, `HAVING` and `ORDER BY` refer to it.
 pub(super) struct Aliases<'a> {
     list: &'a [(&'a str, Term)],
-    /// The names of the map, which shadow aliases.
+    /// The names of the map's key and columns, which shadow aliases.
     map_names: &'a [&'a str],
+    /// The number of references so far, which [`MAX_REFERENCES`] limits.
     references: Cell<usize>,
 }
 
@@ -253,52 +306,59 @@ impl<'a> Aliases<'a> {
     fn by_name(&self, wanted: &str) -> Option<Result<&'a Term>> {
         let mut terms = self.list.iter().filter(|(name, _)| *name == wanted).map(|(_, term)| term);
         let first = terms.next()?;
-        Some(match terms.all(|other| other.text == first.text) {
-            true => self.refer(first),
-            false => Err(Error::invalid(format!("the result has two columns `{}`", shown_name(wanted)))
-                .hint("rename one with AS")),
-        })
+        if terms.any(|other| other.text != first.text) {
+            let error = Error::invalid(format!("the result has two columns `{}`", shown_name(wanted)));
+            return Some(Err(error.hint("rename one with AS")));
+        }
+        Some(self.refer(first))
     }
 
-    /// Resolves a literal as a position in the list, counted from 1. Any other term stays.
+    /// Resolves a literal as a position in the list, counted from 1, as in `GROUP BY 2`. A literal that is no
+    /// such position, such as `'name'` or `-1`, is an error. Any other term is returned as it is.
     fn by_position(&self, term: &'a Term) -> Result<&'a Term> {
         let position = match unnested(&term.tree) {
-            ast::Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) => digits.parse().ok(),
+            ast::Expr::Value(ValueWithSpan { value: Literal::Number(digits, _), .. }) => {
+                digits.parse::<usize>().ok()
+            }
             ast::Expr::Value(_) => None,
             ast::Expr::UnaryOp { expr, .. } if matches!(unnested(expr), ast::Expr::Value(_)) => None,
             _ => return Ok(term),
         };
-        match position.and_then(|position: usize| self.list.get(position.checked_sub(1)?)) {
-            Some((_, term)) => self.refer(term),
-            None => Err(Error::invalid(format!(
-                "{} is no column of the result{}",
-                shown_name(&term.text),
-                at(&term.tree)
-            ))
-            .hint(format!(
-                "write a position from 1 to {}, or a name without single quotes; a parameter is a value, not a name",
-                self.list.len()
-            ))),
+        if let Some(position) = position
+            && let Some(index) = position.checked_sub(1)
+            && let Some((_, listed)) = self.list.get(index)
+        {
+            return self.refer(listed);
         }
+
+        let message = format!("{} is no column of the result{}", shown_name(&term.text), at(&term.tree));
+        Err(Error::invalid(message).hint(format!(
+            "write a position from 1 to {}, or a name without single quotes; a parameter is a value, not a \
+             name",
+            self.list.len()
+        )))
     }
 
-    /// Resolves a term of `ORDER BY`, where a bare name is first of all a column of the result.
+    /// Resolves a term of `ORDER BY`, where a bare name means a column of the result rather than one of the
+    /// map.
     fn sort_term(&self, term: &'a Term) -> Result<&'a Term> {
         let ast::Expr::Identifier(wanted) = unnested(&term.tree) else { return self.by_position(term) };
         self.by_name(&wanted.value).unwrap_or(Ok(term))
     }
 
+    /// Counts a reference to a term of the list, and returns the term.
     fn refer(&self, term: &'a Term) -> Result<&'a Term> {
         self.references.update(|references| references + 1);
-        match self.references.get() <= MAX_REFERENCES {
-            true => Ok(term),
-            false => Err(Error::invalid(format!(
+        if self.references.get() > MAX_REFERENCES {
+            return Err(Error::invalid(format!(
                 "the query refers to columns of its result more than {MAX_REFERENCES} times"
-            ))),
+            )));
         }
+        Ok(term)
     }
 }
 
+/// Strips the parentheses around a tree.
 fn unnested(mut tree: &ast::Expr) -> &ast::Expr {
     while let ast::Expr::Nested(inner) = tree {
         tree = inner;
@@ -314,29 +374,32 @@ impl Compiler<'_> {
             return None;
         }
         let term = aliases.by_name(&name.value)?;
+
+        // The select list cannot use aliases, so they are hidden while its term is compiled.
         self.aliases.set(None);
         let compiled = term.and_then(|term| self.expr(&term.tree, depth));
         self.aliases.set(Some(aliases));
         Some(compiled)
     }
 
+    /// Compiles one term of a clause.
     fn term(&self, term: &Term) -> Result<Expr> {
         if let Some(aggregates) = self.aggregates.get() {
             aggregates.text.replace(term.text.clone());
         }
-        Ok(Expr::new(
-            term.text.clone(),
-            self.expr(&term.tree, 0)?,
-            self.scope.schema.map(|schema| schema.id()),
-        ))
+
+        let typed = self.expr(&term.tree, 0)?;
+        Ok(Expr::new(term.text.clone(), typed, self.scope.schema.map(|schema| schema.id())))
     }
 
     /// Compiles a term to group or sort by.
     fn key(&self, term: &Term) -> Result<Expr> {
-        self.term(term).and_then(|expr| check_key(&expr).map(|()| expr))
+        let expr = self.term(term)?;
+        check_key(&expr)?;
+        Ok(expr)
     }
 
-    /// Compiles `WHERE`, before any other clause.
+    /// Compiles `WHERE`. It must be the first clause to be compiled, so that any prediction found is its own.
     fn filter(&self, term: &Term, state: &StatementState<'_>) -> Result<Predicate> {
         let condition = Predicate::new(self.term(term)?)?;
         if state.predictions() > 0 {
@@ -352,11 +415,13 @@ impl Compiler<'_> {
 
     /// The value of `LIMIT` or `OFFSET`.
     fn row_count(&self, term: Option<&Term>, clause: &str) -> Result<Option<u64>> {
-        let count = |term: &Term| match self.expr(&term.tree, 0)? {
-            (Node::Constant(Value::Int(rows @ 0..)), Type::Int | Type::Whole) => Ok(rows.unsigned_abs()),
+        let Some(term) = term else { return Ok(None) };
+        match self.expr(&term.tree, 0)? {
+            (Node::Constant(Value::Int(rows @ 0..)), Type::Int | Type::Whole) => {
+                Ok(Some(rows.unsigned_abs()))
+            }
             _ => Err(Error::invalid(format!("{clause} takes a number of rows{}", at(&term.tree)))
                 .hint("write an integer from 0, or a parameter that is one")),
-        };
-        term.map(count).transpose()
+        }
     }
 }

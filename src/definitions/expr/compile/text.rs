@@ -1,4 +1,5 @@
-//! The operators of texts, and the functions that have a syntax of their own.
+//! Compiles the operators on texts (`||`, `~`, `<<=`), regular expressions, and the text functions that have
+//! a syntax of their own (`SUBSTRING`, `TRIM`). The special syntax is rewritten as an ordinary call.
 
 use embergrid_types::{Error, Result};
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TrimWhereField, Value as Literal};
@@ -14,31 +15,37 @@ use crate::expr::{
 };
 
 impl Compiler<'_> {
-    /// `||`, of which one side is a text.
+    /// `left || right`. At least one side must be a text, and the other is converted.
     pub(super) fn concat(&self, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        let a = self.operand(left, Demand::Text, depth)?;
-        let b = self.operand(right, Demand::Text, depth)?;
-        if !a.1.fits(Type::Str) && !b.1.fits(Type::Str) {
-            return Err(not_text(a.1, left));
+        let (left_node, left_type) = self.operand(left, Demand::Text, depth)?;
+        let (right_node, right_type) = self.operand(right, Demand::Text, depth)?;
+        if !left_type.fits(Type::Str) && !right_type.fits(Type::Str) {
+            return Err(not_text(left_type, left));
         }
-        concatenation(vec![(a, left), (b, right)], false)
+        concatenation(vec![((left_node, left_type), left), ((right_node, right_type), right)], false)
     }
 
+    /// `SUBSTRING(text [FROM start] [FOR count])`. With only a count, it starts at the first character.
     pub(super) fn substring(
         &self,
-        of: &Expr,
+        text: &Expr,
         start: Option<&Expr>,
         count: Option<&Expr>,
         depth: usize,
     ) -> Result<Typed> {
         let first = Expr::value(Literal::Number("1".into(), false));
-        let arguments = [Some(of), start.or(count.and(Some(&first))), count];
-        self.call("substr", &Vec::from_iter(arguments.into_iter().flatten()), &at(of), depth)
+        let arguments = match (start, count) {
+            (None, None) => vec![text],
+            (Some(start), None) => vec![text, start],
+            (start, Some(count)) => vec![text, start.unwrap_or(&first), count],
+        };
+        self.call("substr", &arguments, &at(text), depth)
     }
 
+    /// `TRIM([side] [characters FROM] text)`.
     pub(super) fn trim<'t>(
         &self,
-        of: &'t Expr,
+        text: &'t Expr,
         side: Option<&TrimWhereField>,
         characters: impl Iterator<Item = &'t Expr>,
         depth: usize,
@@ -48,7 +55,8 @@ impl Compiler<'_> {
             Some(TrimWhereField::Trailing) => "rtrim",
             Some(TrimWhereField::Both) | None => "trim",
         };
-        self.call(name, &Vec::from_iter([of].into_iter().chain(characters)), &at(of), depth)
+        let arguments: Vec<&Expr> = [text].into_iter().chain(characters).collect();
+        self.call(name, &arguments, &at(text), depth)
     }
 
     /// `address <<= network`.
@@ -59,50 +67,56 @@ impl Compiler<'_> {
     /// `~`, `~*`, `!~` and `!~*`.
     pub(super) fn regex_operator(
         &self,
-        of: &Expr,
+        text: &Expr,
         op: &BinaryOperator,
         pattern: &Expr,
         depth: usize,
     ) -> Result<Typed> {
         let negated = matches!(op, BinaryOperator::PGRegexNotMatch | BinaryOperator::PGRegexNotIMatch);
         let ignores_case = matches!(op, BinaryOperator::PGRegexIMatch | BinaryOperator::PGRegexNotIMatch);
-        let (node, value_type) = self.regex(
-            self.operand(of, Demand::Text, depth)?,
-            (self.expr(pattern, depth)?, pattern),
-            ignores_case,
-        )?;
-        Ok((if negated { Node::Not(node.boxed()) } else { node }, value_type))
+
+        let text = self.operand(text, Demand::Text, depth)?;
+        let pattern = (self.expr(pattern, depth)?, pattern);
+        let (node, value_type) = self.regex(text, pattern, ignores_case)?;
+        let node = if negated { Node::Not(node.boxed()) } else { node };
+        Ok((node, value_type))
     }
 
+    /// Compiles the test whether a text matches a regular expression.
     pub(super) fn regex(
         &self,
-        (of, of_type): Typed,
+        (text, text_type): Typed,
         pattern: (Typed, &Expr),
         ignores_case: bool,
     ) -> Result<Typed> {
-        Ok(Function::Matches(self.pattern(of_type, pattern, ignores_case, 0)?.into()).of([of], Type::Bool))
+        let regex = self.pattern(text_type, pattern, ignores_case, 0)?;
+        Ok(Function::Matches(regex.into()).of([text], Type::Bool))
     }
 
-    /// `REGEXP_EXTRACT`. `wrong` makes the error for other arguments.
+    /// `REGEXP_EXTRACT(text, pattern [, group])`. `wrong` makes the error for unsuitable arguments.
     pub(super) fn regex_extract(
         &self,
         arguments: Vec<(Typed, &Expr)>,
         wrong: impl Fn(&str) -> Error,
     ) -> Result<Typed> {
         let mut arguments = arguments.into_iter();
-        let of = arguments.next();
+        let text = arguments.next();
         let pattern = arguments.next();
         let group = match arguments.as_slice() {
             [] => Some(0),
             [((Node::Constant(Value::Int(group)), _), _)] => usize::try_from(*group).ok(),
             _ => None,
         };
-        let (Some(((of, of_type), _)), Some(pattern), Some(group)) = (of, pattern, group) else {
+        let (Some(((text, text_type), _)), Some(pattern), Some(group)) = (text, pattern, group) else {
             return Err(wrong("two texts, and optionally the constant number of a group"));
         };
-        Ok(Function::RegexExtract(self.pattern(of_type, pattern, false, group)?.into()).of([of], Type::Str))
+
+        let regex = self.pattern(text_type, pattern, false, group)?;
+        Ok(Function::RegexExtract(regex.into()).of([text], Type::Str))
     }
 
+    /// Compiles a constant regular expression, which is to match values of the type `of_type`. All regular
+    /// expressions of a compilation share one memory limit.
     fn pattern(
         &self,
         of_type: Type,
@@ -118,6 +132,7 @@ impl Compiler<'_> {
         let Node::Constant(Value::Str(pattern)) = pattern else {
             return Err(refuse("it must be a text in quotes"));
         };
+
         let regex = Regex::new(&pattern, ignores_case, group).map_err(|why| refuse(&why))?;
         self.regex_bytes.update(|bytes| bytes + regex.bytes());
         if self.regex_bytes.get() > regex::MAX_BYTES {
@@ -127,21 +142,22 @@ impl Compiler<'_> {
     }
 }
 
-/// Joins the texts of values.
+/// Compiles the concatenation of values, each converted to a text. `CONCAT` skips nulls, and `||` does not.
 pub(super) fn concatenation(parts: Vec<(Typed, &Expr)>, skips_nulls: bool) -> Result<Typed> {
     let as_text = |((node, from), tree): (Typed, &Expr)| match from {
         Type::Str => Ok(node),
         _ if from != Type::Bytes && Target::Str.takes(from) => Ok(converted(node, from, Target::Str)),
         _ => Err(not_text(from, tree)),
     };
-    Ok((Node::Concat { of: parts.into_iter().map(as_text).collect::<Result<_>>()?, skips_nulls }, Type::Str))
+    let texts = parts.into_iter().map(as_text).collect::<Result<_>>()?;
+    Ok((Node::Concat { of: texts, skips_nulls }, Type::Str))
 }
 
 fn not_text(found: Type, tree: &Expr) -> Error {
     Error::invalid(format!("|| and CONCAT join text, not {found}{}", at(tree))).hint("convert it with CAST")
 }
 
-/// Addresses are texts here, so PostgreSQL's `::inet` and `::cidr` change nothing.
+/// Strips PostgreSQL's casts `::inet` and `::cidr`. Addresses are texts here, so those change nothing.
 fn without_inet_cast(tree: &Expr) -> &Expr {
     match tree {
         Expr::Cast {

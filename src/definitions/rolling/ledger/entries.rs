@@ -1,9 +1,12 @@
-//! The labels that a ledger keeps one by one: a sorted array, which is searched and changed without being
-//! unpacked.
+//! The labels that a ledger keeps one by one.
+//!
+//! A label, such as a chargeback, is true for a row during an interval of time. Its entry is *open* while the
+//! label is true, and *closed* once it has been taken back. The entries form a sorted array with a fixed
+//! stride, which is searched and changed without being unpacked.
 //!
 //! ```text
 //! stride (2)       the length of each entry, which the longest sample decides
-//! for each entry   until (8), from (8), row (8), the sample behind its length (LEB128), padding
+//! for each entry   until (8), from (8), row (8), the length of the sample (LEB128), the sample, padding
 //! ```
 
 use std::ops::Range;
@@ -17,9 +20,13 @@ pub(super) const OPEN: i64 = i64::MAX;
 /// One interval in which the label of a row is true.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
+    /// The time at which the label was taken back, or [`OPEN`].
     pub(super) until: i64,
+    /// The time at which the label turned true.
     pub(super) from: i64,
+    /// The hash of the row's key.
     pub(super) row: u64,
+    /// The packed value that the series aggregates.
     pub(super) sample: &'a [u8],
 }
 
@@ -54,9 +61,10 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The length of an entry with a sample of so many bytes.
+/// The length of an entry with a sample of `sample` bytes.
 pub(super) fn stride(sample: usize) -> usize {
-    3 * size_of::<i64>() + 1 + usize::from(sample >= 0x80) + sample
+    let length_bytes = if sample < 0x80 { 1 } else { 2 };
+    3 * size_of::<i64>() + length_bytes + sample
 }
 
 /// Packed entries.
@@ -68,7 +76,9 @@ pub(super) struct Entries<'a> {
 
 impl<'a> Entries<'a> {
     pub(super) fn unpack(mut bytes: &'a [u8]) -> Self {
-        Entries { stride: stride(0).max(take(&mut bytes).map_or(0, u16::from_le_bytes).into()), bytes }
+        // An empty array has no header. Its stride must still not be 0, because `len` divides by it.
+        let packed_stride = take(&mut bytes).map_or(0, u16::from_le_bytes);
+        Entries { stride: stride(0).max(packed_stride.into()), bytes }
     }
 
     pub(super) fn len(self) -> usize {
@@ -94,24 +104,32 @@ impl<'a> Entries<'a> {
         let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
-            (low, high) =
-                if self.get(middle).is_some_and(&is_before) { (middle + 1, high) } else { (low, middle) };
+            if self.get(middle).is_some_and(&is_before) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
         low
     }
 
+    /// The index at which an entry is, or would be inserted.
     fn position(self, entry: Entry<'_>) -> usize {
         self.partition_point(|other| other.sort_key() < entry.sort_key())
     }
 
-    /// The entries with other samples, which are no longer than theirs.
+    /// Copies the entries with each sample replaced. `map` must not return a longer sample, because the
+    /// stride stays.
     pub(super) fn map_samples(self, mut map: impl FnMut(&'a [u8]) -> &'a [u8]) -> Editor {
         let mut bytes = Vec::with_capacity(self.bytes.len());
-        self.range(0..self.len())
-            .for_each(|entry| Entry { sample: map(entry.sample), ..entry }.pack(self.stride, &mut bytes));
+        for entry in self.range(0..self.len()) {
+            let mapped = Entry { sample: map(entry.sample), ..entry };
+            mapped.pack(self.stride, &mut bytes);
+        }
         Editor { stride: self.stride, bytes }
     }
 
+    /// Copies the entries for editing, with capacity for one more.
     pub(super) fn edit(self) -> Editor {
         let mut bytes = Vec::with_capacity(self.bytes.len() + self.stride);
         bytes.extend_from_slice(self.bytes);
@@ -134,11 +152,17 @@ impl Editor {
         let entries = self.view();
         let stride = stride(entry.sample.len());
         let index = entries.position(entry);
+
+        // A sample that is longer than all others widens every entry.
         if stride > self.stride {
             let mut bytes = Vec::with_capacity((entries.len() + 1) * stride);
-            entries.range(0..entries.len()).for_each(|entry| entry.pack(stride, &mut bytes));
+            for stored in entries.range(0..entries.len()) {
+                stored.pack(stride, &mut bytes);
+            }
             *self = Editor { stride, bytes };
         }
+
+        // Append the entry, and rotate it into its place.
         entry.pack(self.stride, &mut self.bytes);
         self.bytes[index * self.stride..].rotate_right(self.stride);
     }
@@ -146,8 +170,12 @@ impl Editor {
     /// Removes the entry with the same row and interval, and returns its sample.
     pub(super) fn remove(&mut self, entry: Entry<'_>) -> Option<Vec<u8>> {
         let index = self.view().position(entry);
-        let sample =
-            self.view().get(index).filter(|found| found.sort_key() == entry.sort_key())?.sample.to_vec();
+        let found = self.view().get(index)?;
+        if found.sort_key() != entry.sort_key() {
+            return None;
+        }
+
+        let sample = found.sample.to_vec();
         self.drain(index..index + 1);
         Some(sample)
     }

@@ -1,5 +1,8 @@
-//! A multiset of hashes, with removal. A large one keeps only the hashes below a threshold: distinct sampling
-//! (Gibbons, VLDB 2001).
+//! A multiset of hashes with removal, for `distinct` and `unseen` over labels that can be taken back.
+//!
+//! Each hash has a count, so that a value stays in the set until its last label is removed. A large set keeps
+//! only the hashes below a threshold. Hashes are uniform, so those are a random sample of the values, from
+//! which their number is estimated: distinct sampling (Gibbons, VLDB 2001).
 //!
 //! ```text
 //! threshold (8)
@@ -13,7 +16,7 @@ const ITEM_BYTES: usize = size_of::<u32>() + HASH_BYTES;
 
 /// The hashes of the values of some labels.
 pub(super) struct Hashes {
-    /// The hashes below this one are complete.
+    /// No hash below this one has been dropped. It is [`ALL`] for a set that is exact.
     threshold: u64,
     /// Hashes with their counts. They may repeat until they are [sorted](Self::sort).
     counts: Vec<(u64, u32)>,
@@ -28,10 +31,11 @@ impl Hashes {
 
     /// Adds a packed multiset.
     pub(super) fn merge(&mut self, mut packed: &[u8]) {
-        self.threshold = self.threshold.min(take(&mut packed).map_or(ALL, u64::from_le_bytes));
-        let unpack =
-            |item @ &[a, b, c, d, ..]: &[u8; ITEM_BYTES]| (hash_of(item), u32::from_le_bytes([a, b, c, d]));
-        self.counts.extend(packed.as_chunks().0.iter().map(unpack));
+        // The union is complete only where both parts are.
+        let packed_threshold = take(&mut packed).map_or(ALL, u64::from_le_bytes);
+        self.threshold = self.threshold.min(packed_threshold);
+
+        self.counts.extend(packed.as_chunks().0.iter().map(unpack_item));
     }
 
     pub(super) fn remove(&mut self, hash: u64) {
@@ -40,13 +44,16 @@ impl Hashes {
         }
     }
 
-    /// Leaves each hash of the sample once.
+    /// Sorts the hashes and adds up their repeats. It drops those that are removed, or not below the
+    /// threshold.
     fn sort(&mut self) {
         self.counts.retain(|(hash, count)| *hash < self.threshold && *count > 0);
         self.counts.sort_unstable_by_key(|(hash, _)| *hash);
         self.counts.dedup_by(|repeat, first| {
             let is_same = repeat.0 == first.0;
-            first.1 = first.1.saturating_add(if is_same { repeat.1 } else { 0 });
+            if is_same {
+                first.1 = first.1.saturating_add(repeat.1);
+            }
             is_same
         });
     }
@@ -56,14 +63,19 @@ impl Hashes {
         let mut seen = Seen::with_capacity(self.counts.len());
         let sampled =
             self.counts.iter().filter(|(hash, _)| *hash < self.threshold && seen.insert(*hash)).count();
+
+        // The sample covers the fraction `threshold / ALL` of all hashes.
         let estimate = (sampled as u64 * ALL).checked_div(self.threshold)?;
-        (self.threshold == ALL || sampled >= EXACT_VALUES).then_some(estimate as i64)
+        let is_reliable = self.threshold == ALL || sampled >= EXACT_VALUES;
+        is_reliable.then_some(estimate as i64)
     }
 
-    /// Whether it lacks a hash; none if that may have been dropped.
+    /// Whether the set lacks a hash; `None` if sampling may have dropped it.
     pub(super) fn is_unseen(&self, hash: u64) -> Option<bool> {
-        let is_seen = self.counts.iter().any(|(known, _)| *known == hash);
-        (is_seen || hash < self.threshold).then_some(!is_seen)
+        if self.counts.iter().any(|(known, _)| *known == hash) {
+            return Some(false);
+        }
+        if hash < self.threshold { Some(true) } else { None }
     }
 
     pub(super) fn pack(mut self) -> Vec<u8> {
@@ -76,7 +88,8 @@ impl Hashes {
         out
     }
 
-    /// Drops the largest eighth of the hashes of a packed multiset; none if it is empty.
+    /// Drops the largest eighth of the hashes of a packed multiset, and lowers its threshold to the first
+    /// dropped one. Returns `None` if it is empty.
     pub(super) fn shrink(packed: &mut Vec<u8>) -> Option<()> {
         let (threshold, items) = packed.split_first_chunk_mut()?;
         let items = items.as_chunks::<ITEM_BYTES>().0;
@@ -85,4 +98,10 @@ impl Hashes {
         packed.truncate(size_of::<u64>() + kept * ITEM_BYTES);
         Some(())
     }
+}
+
+/// The hash and the count in a packed item.
+fn unpack_item(item: &[u8; ITEM_BYTES]) -> (u64, u32) {
+    let [a, b, c, d, ..] = *item;
+    (hash_of(item), u32::from_le_bytes([a, b, c, d]))
 }

@@ -1,5 +1,8 @@
-//! Count, sum and variance of numbers, with removal. Each result knows whether removals have left it
-//! accurate.
+//! Count, sum and variance of numbers, with removal, for windows over labels that can be taken back.
+//!
+//! Subtracting in floating point can cancel: after 1e20 is added to 1 and removed again, a plain `f64` sum
+//! is 0. So the sum is kept with twice the precision, and both it and the variance carry an estimate of their
+//! error. A result that removals have made inaccurate is reported as unknown.
 
 /// A result is unknown if its relative error may be greater than this.
 const TOLERANCE: f64 = 1e-9;
@@ -23,7 +26,7 @@ pub(super) struct Moments {
     max: Maximum,
 }
 
-/// An upper bound, and the count of the numbers that reach it.
+/// An upper bound on some numbers, and the count of those that equal it. A removal does not lower the bound.
 #[derive(Clone, Copy, Debug)]
 struct Maximum(f64, f64);
 
@@ -39,7 +42,9 @@ impl Maximum {
     }
 
     fn remove(&mut self, number: f64) {
-        self.1 -= f64::from(number == self.0 && self.1 > 0.0);
+        if number == self.0 && self.1 > 0.0 {
+            self.1 -= 1.0;
+        }
     }
 }
 
@@ -47,7 +52,8 @@ impl Maximum {
 fn two_sum(a: f64, b: f64) -> [f64; 2] {
     let sum = a + b;
     let from_b = sum - a;
-    [sum, if sum.is_finite() { (a - (sum - from_b)) + (b - from_b) } else { 0.0 }]
+    let error = if sum.is_finite() { (a - (sum - from_b)) + (b - from_b) } else { 0.0 };
+    [sum, error]
 }
 
 impl Moments {
@@ -76,9 +82,16 @@ impl Moments {
         if other.count == 0.0 {
             return;
         }
+
+        // This needs the counts and the sums of both parts, so it comes before they are added up.
         self.squares += other.squares + self.squares_between(&other);
+
         self.count += other.count;
-        other.sum.into_iter().filter(|part| *part != 0.0).for_each(|part| self.add_to_sum(part));
+        for part in other.sum {
+            if part != 0.0 {
+                self.add_to_sum(part);
+            }
+        }
         self.sum_error += other.sum_error;
         self.squares_error += other.squares_error;
         self.removals += other.removals;
@@ -91,11 +104,16 @@ impl Moments {
             *self = Moments::EMPTY;
             return;
         }
+
         self.count -= 1.0;
         self.removals += 1.0;
         self.add_to_sum(-number);
+
+        // This undoes a merge of the remaining numbers with the removed one. The rounding error is in
+        // proportion to the value before the subtraction.
         self.squares_error += 4.0 * f64::EPSILON * self.squares.abs();
         self.squares -= self.squares_between(&Moments::of(number));
+
         self.min.remove(-number);
         self.max.remove(number);
     }
@@ -107,7 +125,8 @@ impl Moments {
         self.sum_error += lost.abs();
     }
 
-    /// The term of the pairwise update of Chan, Golub and LeVeque (1979).
+    /// The amount by which the `squares` of a union exceed those of its two parts, because their means differ
+    /// (Chan, Golub and LeVeque, 1979).
     fn squares_between(&self, other: &Moments) -> f64 {
         let m = self.count;
         let n = other.count;
@@ -115,21 +134,26 @@ impl Moments {
         if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 }
     }
 
+    /// Returns `value`, unless removals may have left it with too large an `error`.
     fn if_accurate(&self, value: f64, error: f64) -> Option<f64> {
-        (self.removals == 0.0 || (value.is_finite() && error <= TOLERANCE * value.abs())).then_some(value)
+        let is_accurate = self.removals == 0.0 || (value.is_finite() && error <= TOLERANCE * value.abs());
+        is_accurate.then_some(value)
     }
 
+    /// The sum; `None` if it is inaccurate.
     pub(super) fn sum(&self) -> Option<f64> {
         self.if_accurate(self.sum[0], self.sum_error)
     }
 
-    /// The sample standard deviation of at least two numbers.
+    /// The sample standard deviation of at least two numbers; `None` if it is inaccurate.
     pub(super) fn stddev(&self) -> Option<f64> {
-        if self.min.1 == self.count || self.max.1 == self.count {
+        let are_all_equal = self.min.1 == self.count || self.max.1 == self.count;
+        if are_all_equal {
             return Some(0.0);
         }
-        self.if_accurate(self.squares, self.squares_error)
-            .map(|squares| (squares / (self.count - 1.0)).sqrt())
+
+        let squares = self.if_accurate(self.squares, self.squares_error)?;
+        Some((squares / (self.count - 1.0)).sqrt())
     }
 
     pub(super) fn unpack(bytes: &[u8]) -> Self {
@@ -143,10 +167,14 @@ impl Moments {
 
     pub(super) fn pack(self) -> Vec<u8> {
         let Moments { count, sum: [high, low], sum_error, squares, squares_error, removals, min, max } = self;
+        if count == 0.0 {
+            return Vec::new();
+        }
+
         let fields =
             [count, high, low, sum_error, squares, squares_error, removals, min.0, min.1, max.0, max.1];
-        // Processors differ in the sign of the NaN that infinities make.
-        let packed = fields.map(|field| if field.is_nan() { f64::NAN } else { field }.to_le_bytes());
-        if count == 0.0 { Vec::new() } else { packed.concat() }
+        // CPUs differ in the sign of the NaN that infinities make, and replicas must store the same bytes.
+        let canonical = fields.map(|field| if field.is_nan() { f64::NAN } else { field });
+        canonical.map(f64::to_le_bytes).concat()
     }
 }

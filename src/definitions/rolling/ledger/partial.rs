@@ -1,4 +1,7 @@
-//! Partial aggregates of labels, from which a label can be removed again.
+//! Partial aggregates of labels, from which a label that is taken back can be removed again.
+//!
+//! A ledger stores one, packed, in each tile (the summary of its older labels over a span of time). A read
+//! builds another, by adding the single labels of a window and merging its tiles.
 
 use super::{entries::Entry, hashes::Hashes, moments::Moments, take};
 use crate::rolling::{layout::SeriesKind, set::hash_of};
@@ -13,8 +16,10 @@ pub(super) enum Partial<'a> {
 /// The last of some labels.
 #[derive(Clone, Copy)]
 pub(super) struct Edge<'a> {
+    /// The label's time and row, by which labels are ordered.
     rank: (i64, u64),
-    /// None if that label was taken back. Its predecessor is unknown, and `rank` only bounds it.
+    /// `None` if that label was taken back. The label before it is unknown, and `rank` is only an upper
+    /// bound.
     pub(super) sample: Option<&'a [u8]>,
 }
 
@@ -32,24 +37,36 @@ impl<'a> Partial<'a> {
 
     pub(super) fn add(&mut self, label: Entry<'a>) {
         match self {
-            Partial::Numbers(moments) => moments.merge(number(label).map_or(Moments::EMPTY, Moments::of)),
+            Partial::Numbers(moments) => {
+                if let Some(number) = number(label) {
+                    moments.merge(Moments::of(number));
+                }
+            }
             Partial::Set(hashes) => hashes.add(hash_of(label.sample)),
             Partial::Last(last) => Edge { rank: label.rank(), sample: Some(label.sample) }.offer(last),
         }
     }
 
-    /// Adds the labels of a packed one.
+    /// Adds the labels of a packed partial aggregate of the same kind.
     pub(super) fn merge(&mut self, packed: &'a [u8]) {
         match self {
             Partial::Numbers(moments) => moments.merge(Moments::unpack(packed)),
             Partial::Set(hashes) => hashes.merge(packed),
-            Partial::Last(last) => Edge::unpack(packed).into_iter().for_each(|edge| edge.offer(last)),
+            Partial::Last(last) => {
+                if let Some(edge) = Edge::unpack(packed) {
+                    edge.offer(last);
+                }
+            }
         }
     }
 
     pub(super) fn remove(&mut self, label: Entry<'_>) {
         match self {
-            Partial::Numbers(moments) => number(label).into_iter().for_each(|number| moments.remove(number)),
+            Partial::Numbers(moments) => {
+                if let Some(number) = number(label) {
+                    moments.remove(number);
+                }
+            }
             Partial::Set(hashes) => hashes.remove(hash_of(label.sample)),
             Partial::Last(Some(edge)) if edge.rank == label.rank() => edge.sample = None,
             Partial::Last(_) => {}
@@ -65,14 +82,18 @@ impl<'a> Partial<'a> {
     }
 }
 
-/// None for null, and in a series that keeps only times.
+/// The number in a label's sample; `None` for null (stored as NaN), and in a series that keeps only times.
 fn number(label: Entry<'_>) -> Option<f64> {
-    label.sample.first_chunk().map(|number| f64::from_le_bytes(*number)).filter(|number| !number.is_nan())
+    let number = f64::from_le_bytes(*label.sample.first_chunk()?);
+    if number.is_nan() { None } else { Some(number) }
 }
 
 impl<'a> Edge<'a> {
-    /// Replaces `last` if this one is later. A label that was taken back out of a tile is an entry of the
-    /// same rank, which late rows still count.
+    /// Replaces `last` if this edge is later.
+    ///
+    /// At equal ranks, the edge with a sample wins. That happens when a label was taken back out of a tile:
+    /// the tile's edge has lost its sample, but the ledger keeps the label as an entry, which late rows still
+    /// count.
     fn offer(self, last: &mut Option<Self>) {
         if last.is_none_or(|last| (self.rank, self.sample.is_some()) > (last.rank, last.sample.is_some())) {
             *last = Some(self);
@@ -80,8 +101,11 @@ impl<'a> Edge<'a> {
     }
 
     fn unpack(mut bytes: &'a [u8]) -> Option<Self> {
-        let rank = (i64::from_le_bytes(take(&mut bytes)?), u64::from_le_bytes(take(&mut bytes)?));
-        Some(Edge { rank, sample: bytes.strip_prefix(&[1]) })
+        let from = i64::from_le_bytes(take(&mut bytes)?);
+        let row = u64::from_le_bytes(take(&mut bytes)?);
+        // A flag byte says whether a sample follows.
+        let sample = bytes.strip_prefix(&[1]);
+        Some(Edge { rank: (from, row), sample })
     }
 
     fn pack(self) -> Vec<u8> {

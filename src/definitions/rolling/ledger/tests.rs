@@ -130,9 +130,9 @@ fn steps(
 
 impl Shop {
     fn step(&mut self, time: i64, reversed: Option<prop::sample::Index>, x: u8) {
-        match reversed.filter(|_| !self.labels.is_empty()) {
-            Some(index) => self.take_back(index.index(self.labels.len()), time),
-            None => self.label(time, if x == 0 { f64::NAN } else { x.into() }),
+        match reversed {
+            Some(index) if !self.labels.is_empty() => self.take_back(index.index(self.labels.len()), time),
+            _ => self.label(time, if x == 0 { f64::NAN } else { x.into() }),
         }
     }
 }

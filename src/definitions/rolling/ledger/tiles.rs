@@ -1,10 +1,11 @@
-//! The folded labels of a ledger, oldest first.
+//! The tiles of a ledger, oldest first. A ledger keeps its newest labels one by one, as *entries*, and folds
+//! older ones into tiles: partial aggregates over a span of time.
 //!
 //! Tiles never overlap, and a true label within the span of a tile is either an entry or in that tile. So the
-//! time of a label says which tile to subtract it from.
+//! time of a label that is taken back says which tile to subtract it from.
 //!
 //! ```text
-//! for each tile   first (8), last (8), labels (8), a partial aggregate behind its length (LEB128)
+//! for each tile   first (8), last (8), labels (8), length (LEB128), a partial aggregate
 //! ```
 
 use std::cmp::Reverse;
@@ -25,12 +26,14 @@ pub(super) const MAX_SET_BYTES: usize = 48 << 10;
 pub(super) struct Tile<B> {
     pub(super) first: i64,
     pub(super) last: i64,
+    /// The number of labels.
     pub(super) labels: i64,
     /// A packed [`Partial`].
     pub(super) partial: B,
 }
 
 impl<B: AsRef<[u8]>> Tile<B> {
+    /// A tile with the same span and number of labels, and another partial aggregate.
     fn holding<C>(&self, partial: C) -> Tile<C> {
         Tile { first: self.first, last: self.last, labels: self.labels, partial }
     }
@@ -43,14 +46,18 @@ impl<B: AsRef<[u8]>> Tile<B> {
 
 pub(super) fn unpack(mut bytes: &[u8]) -> impl Iterator<Item = Tile<&[u8]>> {
     std::iter::from_fn(move || {
-        let mut number = || take(&mut bytes).map(i64::from_le_bytes);
-        Some(Tile { first: number()?, last: number()?, labels: number()?, partial: take_section(&mut bytes) })
+        let first = i64::from_le_bytes(take(&mut bytes)?);
+        let last = i64::from_le_bytes(take(&mut bytes)?);
+        let labels = i64::from_le_bytes(take(&mut bytes)?);
+        Some(Tile { first, last, labels, partial: take_section(&mut bytes) })
     })
 }
 
-/// The tiles without a label; none if no tile spans its time.
+/// Repacks the tiles with one label subtracted; `None` if no tile spans its time. A tile that loses its only
+/// label is dropped.
 pub(super) fn without(packed: &[u8], kind: SeriesKind, label: Entry<'_>) -> Option<Vec<u8>> {
     let found = unpack(packed).position(|tile| (tile.first..=tile.last).contains(&label.from))?;
+
     let mut out = Vec::with_capacity(packed.len());
     for (index, tile) in unpack(packed).enumerate() {
         if index != found {
@@ -65,7 +72,7 @@ pub(super) fn without(packed: &[u8], kind: SeriesKind, label: Entry<'_>) -> Opti
     Some(out)
 }
 
-/// Appends the tiles of a `last` with other samples.
+/// Appends the tiles of a series for `last`, with each sample replaced by `map`.
 pub(super) fn map_samples<'a>(
     packed: &'a [u8],
     mut map: impl FnMut(&'a [u8]) -> &'a [u8],
@@ -81,53 +88,74 @@ pub(super) fn map_samples<'a>(
     }
 }
 
-/// The tiles with more labels, and without those tiles that are out of the reach of `next`.
+/// Repacks the tiles with more labels folded in. It drops the tiles that are too old for any window of
+/// `next`.
 pub(super) fn with<'a>(
     packed: &[u8],
     labels: impl Iterator<Item = Entry<'a>>,
     next: &Timeline<'_>,
 ) -> Vec<u8> {
-    let of_label = |label: Entry<'_>| {
+    // Each new label begins as a tile of its own. The order puts a tile before those that it spans.
+    let tile_of_label = |label: Entry<'_>| {
         let mut partial = Partial::new(next.series.kind);
         partial.add(label);
         Tile { first: label.from, last: label.from, labels: 1, partial: partial.pack() }
     };
     let stored = unpack(packed).map(|tile| tile.holding(tile.partial.to_vec()));
-    let mut all = Vec::from_iter(stored.chain(labels.map(of_label)));
-    all.sort_by_key(|tile| (tile.first, Reverse(tile.last)));
-    let mut rest = &all[..];
-    let merged = std::iter::from_fn(|| take_merged(&mut rest, next));
-    let mut tiles = Vec::from_iter(merged.filter(|tile| tile.last > next.floor()));
+    let mut unmerged: Vec<_> = stored.chain(labels.map(tile_of_label)).collect();
+    unmerged.sort_by_key(|tile| (tile.first, Reverse(tile.last)));
+
+    let mut rest = &unmerged[..];
+    let mut tiles = Vec::new();
+    while let Some(tile) = take_merged(&mut rest, next) {
+        if tile.last > next.floor() {
+            tiles.push(tile);
+        }
+    }
     if next.series.kind == SeriesKind::Set {
         sample_sets(&mut tiles);
     }
+
     let mut out = Vec::with_capacity(packed.len());
-    tiles.iter().for_each(|tile| tile.pack(&mut out));
+    for tile in &tiles {
+        tile.pack(&mut out);
+    }
     out
 }
 
-/// Takes the oldest tile, merged with those that it spans and with its neighbours while they fit.
+/// Takes the oldest tile off `rest`, merged with those that it overlaps, and with its neighbours while they
+/// fit the width of one tile.
 fn take_merged(rest: &mut &[Tile<Vec<u8>>], next: &Timeline<'_>) -> Option<Tile<Vec<u8>>> {
     let oldest = rest.split_off_first()?;
     let mut merged = oldest.holding(Vec::new());
     let mut partial = Partial::new(next.series.kind);
     partial.merge(&oldest.partial);
-    // A span must not grow over times that are out of reach, because their labels may have been dropped.
-    while let Some((tile, later)) = rest.split_first()
-        && (tile.first <= merged.last
-            || (merged.last > next.floor() && tile.last - merged.first <= next.tile_ms(tile.last)))
-    {
-        (merged.last, merged.labels, *rest) =
-            (merged.last.max(tile.last), merged.labels + tile.labels, later);
+
+    while let Some((tile, later)) = rest.split_first() {
+        let overlaps = tile.first <= merged.last;
+        if !overlaps {
+            // A span must not grow over times that no window reaches, because their labels may have been
+            // dropped. A reversal of such a label would then be subtracted from this tile.
+            let may_grow = merged.last > next.floor() && tile.last - merged.first <= next.tile_ms(tile.last);
+            if !may_grow {
+                break;
+            }
+        }
+
+        merged.last = merged.last.max(tile.last);
+        merged.labels += tile.labels;
         partial.merge(&tile.partial);
+        *rest = later;
     }
     Some(merged.holding(partial.pack()))
 }
 
-/// Enforces [`MAX_SET_BYTES`], at the cost of the largest sets.
+/// Shrinks the largest set of hashes, again and again, until all fit [`MAX_SET_BYTES`].
 fn sample_sets(tiles: &mut [Tile<Vec<u8>>]) {
-    while tiles.iter().map(|tile| tile.partial.len()).sum::<usize>() > MAX_SET_BYTES
-        && let Some(largest) = tiles.iter_mut().max_by_key(|tile| tile.partial.len())
-        && Hashes::shrink(&mut largest.partial).is_some()
-    {}
+    while tiles.iter().map(|tile| tile.partial.len()).sum::<usize>() > MAX_SET_BYTES {
+        let Some(largest) = tiles.iter_mut().max_by_key(|tile| tile.partial.len()) else { return };
+        if Hashes::shrink(&mut largest.partial).is_none() {
+            return;
+        }
+    }
 }

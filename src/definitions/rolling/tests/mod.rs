@@ -143,7 +143,8 @@ proptest! {
             let read = entity.read(time, x);
             let has_features = ahead.is_none_or(|ahead| ahead - time <= HOUR);
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, longest)]) {
-                let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
+                let expected = entity.expected(aggregate, time - hours * HOUR, time, x);
+                let expected = if has_features { expected } else { None };
                 prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
             }
             drop(read);
@@ -171,14 +172,16 @@ proptest! {
         entity.add(0, Some(0.0));
         for (step, x, changed) in events {
             if let Some(changed) = changed {
-                (entity.plan, lateness) = (plan(changed), changed);
+                entity.plan = plan(changed);
+                lateness = changed;
             }
             let time = newest + step * HOUR / 4;
             let x = Some(f64::from(x));
             let read = entity.read(time, x);
             let has_features = time >= settled.max(newest - lateness * HOUR);
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, 590)]) {
-                let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
+                let expected = entity.expected(aggregate, time - hours * HOUR, time, x);
+                let expected = if has_features { expected } else { None };
                 prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
             }
             drop(read);
@@ -231,7 +234,8 @@ fn the_old_edge_of_a_busy_window_moves_by_a_48th_at_most() {
         let late = if i % 7 == 0 { i * 7_919 % HOUR } else { 0 };
         let time = i * 30_011 - late;
         let x = Some((i * i % 101) as f64);
-        for hours in [2, 24].into_iter().filter(|_| i % 97 == 0) {
+        let checked_hours: &[i64] = if i % 97 == 0 { &[2, 24] } else { &[] };
+        for &hours in checked_hours {
             let read = entity.read(time, x);
             let edge = time - hours * HOUR;
             for aggregate in AGGREGATES {
@@ -272,7 +276,8 @@ fn the_estimate_of_a_large_set_is_that_of_the_smallest_hashes_of_all_its_events(
     for i in 0..4_000i64 {
         let late = if i % 3 == 0 { i * 7_919 % HOUR } else { 0 };
         let time = i * 10_000 - late;
-        for hours in [3, 8].into_iter().filter(|_| i % 97 == 96) {
+        let checked_hours: &[i64] = if i % 97 == 96 { &[3, 8] } else { &[] };
+        for &hours in checked_hours {
             let hashes = |until: i64| -> BTreeSet<u64> {
                 let within = entity.events.iter().filter(|(at, _)| time - hours * HOUR < *at && *at <= until);
                 within.map(|event| hash(event.1)).collect()

@@ -63,7 +63,8 @@ impl Sensor {
         let values = decayed(|x| f64::from(!x.is_nan()));
         let total = decayed(|x| x);
         match name {
-            "recent" => sequence().filter(|_| events.len() >= N).collect(),
+            "recent" if events.len() < N => Vec::new(),
+            "recent" => sequence().collect(),
             "padded" => [vec![-1.0; 2 * N.saturating_sub(events.len())], sequence().collect()].concat(),
             "least" => quantile(0.0),
             "p30" => quantile(0.3),
