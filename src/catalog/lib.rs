@@ -9,27 +9,23 @@
 //!
 //! The state machine:
 //!
-//! | module         | contents                                                                     |
-//! |----------------|------------------------------------------------------------------------------|
-//! | `state`        | the [`Catalog`] itself, and look-ups in it                                   |
-//! | `command`      | the commands, their responses, and the deduplication of retries              |
-//! | `change`       | the checks and the effect of each command                                    |
-//! | `resource`     | the [`kinds`] of resources that users define, and how each is applied        |
-//! | [`supervisor`] | failure detection, and what to propose when nodes fail, start and return     |
-//! | `limits`       | limits on the contents of the catalog, such as [`MAX_MAPS`]                  |
+//! - `state`: the [`Catalog`] itself, and the queries about it.
+//! - `command`: the commands, their responses, and the deduplication of retries.
+//! - `change`: the checks and the effect of each command.
+//! - `resource`: the [`kinds`] of resources that users define, and how each is applied.
+//! - [`supervisor`]: failure detection, and what to propose when nodes fail, start and return.
+//! - `limits`: limits on the contents of the catalog, such as [`MAX_MAPS`].
 //!
 //! The subjects that it stores, each with its types and the queries about them:
 //!
-//! | module         | contents                                                                     |
-//! |----------------|------------------------------------------------------------------------------|
-//! | `cluster`      | members, [`voters`], the placement of partitions, and health                 |
-//! | `map`          | maps, entry processors, and purges of erased rows                            |
-//! | `model`        | models, their versions, and the [`Manifest`] that describes a model file     |
-//! | `binding`      | bindings of models to maps, with their revisions and rollouts                |
-//! | `job`          | jobs, which work through stored rows                                         |
-//! | `connector`    | connections, sources and sinks                                               |
-//! | `backup`       | the metadata in a backup, the steps of a restore, and backup schedules       |
-//! | `access`       | users, grants, OpenID Connect providers, and the cluster's secrets           |
+//! - `cluster`: members, [`voters`], the placement of partitions, and health.
+//! - `map`: maps, entry processors, and purges of erased rows.
+//! - `model`: models, their versions, and the [`Manifest`] that describes a model file.
+//! - `binding`: bindings of models to maps, with their revisions and rollouts.
+//! - `job`: jobs, which work through stored rows.
+//! - `connector`: connections, sources and sinks.
+//! - `backup`: the metadata in a backup, the steps of a restore, and backup schedules.
+//! - `access`: users, grants, OpenID Connect providers, and the cluster's secrets.
 
 mod access;
 mod backup;

@@ -1,4 +1,7 @@
-//! The catalog's state, and look-ups in it.
+//! The [`Catalog`]: the metadata that all nodes of a cluster agree on, and the basic queries about it.
+//!
+//! Every node applies the same commands in the same order with [`Catalog::apply`], and so holds the same
+//! catalog. It has several version counters, so that a reader can tell which part has changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Values},
@@ -56,13 +59,13 @@ pub struct Catalog {
     pub min_in_sync: u8,
     /// The supervisor's term. Every new control leader increases it.
     pub term: SupervisorTerm,
-    /// The active format.
+    /// The active format of the commands and messages between nodes.
     pub format: Format,
     /// The restore that is open.
     pub restoring: Option<Arc<Restoring>>,
     /// The next map id when a restore was aborted. No client has opened a map with a lower one.
     pub(super) aborted_below: Option<MapId>,
-    /// The cluster was forced from one node's log, and that node has not started since.
+    /// Whether an operator has forced a new cluster from one node's log, and that node has not started since.
     pub(super) is_forced: bool,
     /// The version at which partition time was last reset.
     pub time_reset: CatalogVersion,
@@ -71,8 +74,9 @@ pub struct Catalog {
     /// The planned restart that the cluster waits for.
     pub restart: Option<Restart>,
     pub(super) members: BTreeMap<NodeId, Member>,
-    /// By partition.
+    /// The configuration of each partition, indexed by its id.
     pub(super) configurations: Arc<Vec<Configuration>>,
+    /// The resources that a backup contains, such as maps, models, bindings and connectors.
     pub(super) stored: Stored,
     pub(super) resource_versions: ResourceVersions,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
@@ -106,11 +110,14 @@ impl Default for Next {
 impl Catalog {
     /// Applies a command completely, or returns an error and changes nothing. Deterministic.
     pub fn apply(&mut self, command: &Command) -> Result<Response> {
-        let before = embergrid_base::mutant::checks_whole_state().then(|| self.clone());
-        let response = change::apply(self, command);
-        if let Some(before) = before {
-            invariants::check_step(&before, self);
+        if !embergrid_base::mutant::checks_whole_state() {
+            return change::apply(self, command);
         }
+
+        // The simulator's build checks the invariants after every command, which is too slow for a real node.
+        let before = self.clone();
+        let response = change::apply(self, command);
+        invariants::check_step(&before, self);
         response
     }
 

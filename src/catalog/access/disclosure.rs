@@ -9,7 +9,7 @@ use embergrid_types::{Class, Error, ErrorDetail, nearest, shown_name};
 use super::user::{Action, User};
 use crate::{binding::Binding, change::listing, resource::kind_named, state::Catalog};
 
-/// The error for an unknown `what` of this name.
+/// The error for a name that does not exist. `what` is the kind of the resource, such as `map`.
 pub(crate) fn unknown(what: &str, name: &str) -> Error {
     let name = shown_name(name).to_string();
     Error::not_found(format!("there is no {what} `{name}`"))
@@ -51,13 +51,20 @@ impl Catalog {
         let kind = kind.as_str();
         let name = name.as_str();
         let referrer = kind_named(referrer).ok()?;
+
         let mut names = referrer.referrers(self, kind, name);
         names.retain(|name| may(referrer.to_see(self, name).action()));
+
         if let Some(version) = *version {
-            let holds = |binding: &Binding| self.models_held(binding).any(|held| held == (name, version));
-            names.retain(|name| self.binding(name).is_ok_and(|binding| holds(binding)));
+            let holds_version =
+                |binding: &Binding| self.models_held(binding).any(|held| held == (name, version));
+            names.retain(|name| self.binding(name).is_ok_and(|binding| holds_version(binding)));
         }
-        let names = Some(listing(names.into_iter())).filter(|names| !names.is_empty())?;
+        let names = listing(names.into_iter());
+        if names.is_empty() {
+            return None;
+        }
+
         let held = match kind {
             ModelSpec::KIND => {
                 "; a binding also holds its candidate, and the revision that a rollback returns to"
@@ -67,35 +74,43 @@ impl Catalog {
         Some(format!("change or delete {names} first: `embergrid delete {} NAME`{held}", referrer.name()))
     }
 
-    /// An error as a user gets it: with the nearest name that the user may list, and without the details of a
-    /// binding that the user may not read: they quote its expressions. Without a user, everything may be
-    /// listed.
+    /// Adapts an error to the user who gets it.
+    ///
+    /// It gains a hint with the names that the user may list. It loses the details of a binding that the user
+    /// may not read, because they quote its expressions. Without a user, everything may be listed.
     pub fn disclose(&self, error: Error, user: Option<&User>) -> Error {
         let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
-        // A new version of a model is tried with every binding that follows its alias.
-        let about = error.message.strip_prefix("binding `").and_then(|rest| rest.split_once("`: "));
-        let binding = about.and_then(|(name, _)| self.stored.bindings.get(name));
-        if binding.is_some_and(|binding| !may(Action::Read(&binding.spec.map))) {
+
+        // A new version of a model is tried with every binding that follows its alias. So a user who may only
+        // deploy the model can get an error about a binding.
+        if let Some(rest) = error.message.strip_prefix("binding `")
+            && let Some((name, _)) = rest.split_once("`: ")
+            && let Some(binding) = self.stored.bindings.get(name)
+            && !may(Action::Read(&binding.spec.map))
+        {
             return Error::new(
                 error.class,
                 "this does not fit a binding of a map that the user may not read",
             )
             .hint("a user with the grant `read` on that map is told why");
         }
+
         if let Some(hint) = self.name_referrers(&error, &may) {
             return error.hint(hint);
         }
-        let Some(ErrorDetail::Unknown { kind: what, name }) =
-            error.detail.as_deref().filter(|_| error.class == Class::NotFound)
-        else {
+
+        if error.class != Class::NotFound {
             return error;
-        };
-        // The nearest name would be that of the model, whose deletion removes all its versions.
+        }
+        let Some(ErrorDetail::Unknown { kind: what, name }) = error.detail.as_deref() else { return error };
+
+        // For `fraud@2`, the nearest name would be `fraud`, and deleting that removes all its versions.
         if matches!(what.as_str(), "model" | "processor") && name.contains('@') {
             let hint =
                 format!("a {what}'s name has no `@`; to remove one version, use `embergrid {what} remove`");
             return error.hint(hint);
         }
+
         let Ok(kind) = kind_named(what) else { return error };
         let visible = kind.names(self).into_iter().filter(|name| may(kind.to_see(self, name).action()));
         suggest(error.clone(), name, visible)

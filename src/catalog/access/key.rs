@@ -1,4 +1,4 @@
-//! The cluster's key.
+//! The secret key that all nodes of a cluster share, and the keys that are derived from it.
 
 use std::fmt;
 
@@ -29,8 +29,8 @@ impl Catalog {
     }
 }
 
-/// The key that authenticates the dead letters of one connector. Unlike the cluster's key it is in backups,
-/// as its letters are.
+/// The key that authenticates the dead letters of one connector: the records that it has given up, which are
+/// kept as rows. Unlike the cluster's key, it is part of backups, because the letters are too.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SealKey([u8; 32]);
@@ -45,6 +45,7 @@ impl SealKey {
     /// The message authentication code of a list of parts. It compares in constant time.
     pub fn mac(&self, parts: &[&[u8]]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        // The length prefix keeps the parts `ab`, `c` apart from `a`, `bc`.
         for part in parts {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }

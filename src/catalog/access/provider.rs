@@ -60,9 +60,11 @@ impl UserClaims {
 }
 
 impl Provider {
-    /// Whether a token has to be recorded: its user is new and has grants, or it is the newest to state other
-    /// groups or another name. Of tokens that were issued in the same second, none is the newer, so their
-    /// groups add up.
+    /// Whether a token has to be recorded in the catalog.
+    ///
+    /// That is so if its user is new and has grants, or if it is newer than the recorded token and states
+    /// other groups or another name. Of tokens that were issued in the same second, none is the newer, so
+    /// their groups add up.
     pub fn is_news(&self, claims: &UserClaims) -> bool {
         let Some(known) = self.users.get(&claims.subject) else { return !claims.groups.is_empty() };
         match claims.issued_at.cmp(&known.issued_at) {
@@ -83,9 +85,16 @@ impl Provider {
         };
         // A name that ends in a parenthesis could be the qualified name of a later user.
         let is_taken = claims.name.ends_with(')') || self.users.iter().any(is_namesake);
-        let concurrent = self.users.get(&claims.subject).filter(|known| known.issued_at == claims.issued_at);
-        let groups = claims.groups.iter().chain(concurrent.into_iter().flat_map(|known| &known.groups));
-        (if is_taken { claims.qualified_name() } else { claims.name.clone() }, groups.cloned().collect())
+        let name = if is_taken { claims.qualified_name() } else { claims.name.clone() };
+
+        // The groups of tokens that were issued in the same second add up.
+        let mut groups = claims.groups.clone();
+        if let Some(known) = self.users.get(&claims.subject)
+            && known.issued_at == claims.issued_at
+        {
+            groups.extend(known.groups.iter().cloned());
+        }
+        (name, groups)
     }
 
     /// The recorded user of a token, with the grants of those groups that both the token and the record

@@ -1,4 +1,7 @@
 //! Users, and the actions for which they need grants.
+//!
+//! The service describes each request as an [`Action`], such as reading the map `payments`, and calls
+//! [`User::check`]. The action is allowed if one of the user's grants, such as `read:payments`, covers it.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -77,6 +80,7 @@ impl User {
     #[inline]
     pub fn may(&self, action: Action<'_>) -> bool {
         match action {
+            // Reading and writing may be allowed by two different grants.
             Action::Update(map) => self.may(Action::Read(map)) && self.may(Action::Write(map)),
             Action::Label(map) if self.may(Action::Update(map)) => true,
             _ => self.grants.iter().any(|grant| allows(grant, action)),
@@ -98,11 +102,14 @@ impl User {
         self.may(Action::Operate)
     }
 
-    /// The tokens by which the user is known, with the time when they expire, if they do.
+    /// The digests of the user's valid tokens, each with its expiry time if it has one.
     pub fn tokens(&self, now: Timestamp) -> impl Iterator<Item = (Digest, Option<Timestamp>)> {
-        let previous = self.previous.filter(|previous| now < previous.expires_at);
-        let previous = previous.map(|previous| (previous.token, Some(previous.expires_at)));
-        self.token.map(|token| (token, None)).into_iter().chain(previous)
+        let current = self.token.map(|token| (token, None));
+        let previous = match self.previous {
+            Some(previous) if now < previous.expires_at => Some((previous.token, Some(previous.expires_at))),
+            _ => None,
+        };
+        current.into_iter().chain(previous)
     }
 }
 

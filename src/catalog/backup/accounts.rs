@@ -1,4 +1,7 @@
-//! The users and providers in a backup. They are restored too, so that the data is not served to everybody.
+//! The users and OpenID Connect providers in a backup.
+//!
+//! A cluster without users needs no access token. So the accounts are restored together with the rows, which
+//! would otherwise be served to everybody.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,19 +28,21 @@ impl Accounts {
         self.users.keys()
     }
 
-    /// The accounts that a cluster lacks. Its own win over those with the same name, token or issuer.
+    /// Keeps only the accounts that a cluster lacks. The cluster's own accounts take precedence over those
+    /// with the same name, token or issuer.
     #[must_use]
     pub fn missing_in(mut self, catalog: &Catalog) -> Accounts {
         self.users.retain(|name, (_, token)| {
             catalog.users().all(|own| own.name != *name && own.token != Some(*token))
         });
         self.providers.retain(|name, spec| {
-            catalog.providers.iter().all(|(own, it)| own != name && it.spec.issuer != spec.issuer)
+            catalog.providers.iter().all(|(own_name, own)| own_name != name && own.spec.issuer != spec.issuer)
         });
         self
     }
 
-    /// Adds the accounts that a cluster lacks. After an error the catalog is to be discarded.
+    /// Adds the accounts that a cluster lacks. After an error the catalog is partly changed, and the caller
+    /// must discard it.
     pub(crate) fn add_to(&self, catalog: &mut Catalog) -> Result<()> {
         let missing = self.clone().missing_in(catalog);
         for (name, (grants, token)) in missing.users {
@@ -49,16 +54,26 @@ impl Accounts {
             providers::apply(catalog, &name, spec)?;
             providers::check(catalog, &name)?;
         }
-        if catalog.has_users() { users::check_administrator(catalog) } else { Ok(()) }
+
+        if catalog.has_users() {
+            users::check_administrator(catalog)?;
+        }
+        Ok(())
     }
 }
 
 impl Catalog {
     /// The accounts that a backup contains.
     pub fn accounts(&self) -> Accounts {
-        let users =
-            self.users().filter_map(|user| Some((user.name.clone(), (user.grants.clone(), user.token?))));
-        let providers = self.providers.iter().map(|(name, it)| (name.clone(), ProviderSpec::clone(&it.spec)));
-        Accounts { users: users.collect(), providers: providers.collect() }
+        let mut accounts = Accounts::default();
+        for user in self.users() {
+            if let Some(token) = user.token {
+                accounts.users.insert(user.name.clone(), (user.grants.clone(), token));
+            }
+        }
+        for (name, provider) in &self.providers {
+            accounts.providers.insert(name.clone(), ProviderSpec::clone(&provider.spec));
+        }
+        accounts
     }
 }

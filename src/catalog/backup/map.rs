@@ -1,5 +1,10 @@
-//! The metadata of one map of a backup (protocol rule 104): the map, its latest map, its bindings with their
-//! revisions, and their models.
+//! Extracts the metadata of one map from a backup, to restore that map into a running cluster (protocol rule
+//! 104).
+//!
+//! The extract has the map, its *latest map* (the read-only map with the newest event of each entity), its
+//! bindings with their revisions, and the model versions that those use. The map may be restored under
+//! another name, which [`MapTarget`] gives. The cluster always assigns new ids, so that nothing meant for a
+//! dropped map can reach the restored one. [`RestoredMap`] translates the ids of the backup to these.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,8 +28,8 @@ pub struct MapTarget {
 }
 
 impl MapTarget {
-    /// The name in the cluster of the map, of its latest map, or of one of its bindings. Under another name,
-    /// all have that as a prefix.
+    /// The name in the cluster of the latest map or of a binding. If the map is restored under another name,
+    /// that becomes a prefix: with the new name `copy`, the binding `fraud` becomes `copy-fraud`.
     fn rename(&self, former: &str) -> String {
         if self.map == self.name { former.to_owned() } else { format!("{}-{former}", self.name) }
     }
@@ -36,7 +41,7 @@ pub struct MapMetadata {
     pub(crate) target: MapTarget,
     /// The map's resources.
     pub metadata: Metadata,
-    /// All ids that the lineage of its rows can be resolved with.
+    /// All binding ids that the lineage of the map's rows may name.
     pub(crate) binding_ids: BTreeSet<BindingId>,
     /// The numbers of its revisions, by the name of their binding, which may have been deleted.
     pub(crate) revisions: BTreeMap<String, BTreeSet<u32>>,
@@ -54,15 +59,16 @@ pub struct RestoredMap {
 }
 
 impl Metadata {
-    /// Takes out one map. Its sources and sinks are left out: their positions belong to the time of the
-    /// backup.
+    /// Extracts one map. Its sources and sinks are left out, because their positions belong to the time of
+    /// the backup.
     ///
     /// # Errors
     /// `not_found` if there is no such map; `invalid` for a latest map, or if a new name is not valid.
     pub fn of_map(&self, target: MapTarget) -> Result<MapMetadata> {
         let all = &self.stored;
-        let map = all.maps.values().find(|map| map.name == target.map);
-        let map = map.ok_or_else(|| missing("map", &target.map, all.map_ids.keys()).within("the backup"))?;
+        let Some(map) = all.maps.values().find(|map| map.name == target.map) else {
+            return Err(missing("map", &target.map, all.map_ids.keys()).within("the backup"));
+        };
         if let Some(parent) = map.latest_of.and_then(|id| all.maps.get(&id)) {
             return Err(Error::invalid(format!(
                 "the map `{}` has the latest rows of `{}`",
@@ -70,37 +76,60 @@ impl Metadata {
             ))
             .hint("restore that map, which brings both"));
         }
+
+        // The map's family is the map itself and its latest map.
         let family = all.maps.values().filter(|other| other.id == map.id || other.latest_of == Some(map.id));
-        let names = family.clone().map(|one| {
-            (one.name.as_str(), if one.id == map.id { target.name.clone() } else { target.rename(&one.name) })
-        });
-        let names = BTreeMap::from_iter(names);
+        let mut new_names = BTreeMap::new();
+        for member in family.clone() {
+            let new_name =
+                if member.id == map.id { target.name.clone() } else { target.rename(&member.name) };
+            new_names.insert(member.name.as_str(), new_name);
+        }
+
         let mut stored = Stored::default();
-        stored.maps.extend(family.map(|one| (one.id, Arc::new(renamed_map(one, &names)))));
+        for member in family {
+            stored.maps.insert(member.id, Arc::new(renamed_map(member, &new_names)));
+        }
         self.copy_bindings(map.id, &target, &mut stored);
         self.copy_models(&target, &mut stored);
-        let revisions = BTreeMap::from_iter(
-            stored.revision_logs.iter().map(|(name, log)| (name.clone(), log.keys().copied().collect())),
-        );
-        names.values().try_for_each(|name| check_name("map", name))?;
-        stored.bindings.keys().chain(revisions.keys()).try_for_each(|name| check_name("binding", name))?;
-        let logged = stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.id());
+
+        let revisions: BTreeMap<String, BTreeSet<u32>> = stored
+            .revision_logs
+            .iter()
+            .map(|(name, log)| (name.clone(), log.keys().copied().collect()))
+            .collect();
+        for name in new_names.values() {
+            check_name("map", name)?;
+        }
+        for name in stored.bindings.keys().chain(revisions.keys()) {
+            check_name("binding", name)?;
+        }
+
+        let logged_ids =
+            stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.id());
         let binding_ids =
-            stored.bindings.values().flat_map(|binding| ids_of(binding)).chain(logged).collect();
+            stored.bindings.values().flat_map(|binding| ids_of(binding)).chain(logged_ids).collect();
         Ok(MapMetadata { target, metadata: Metadata { stored, ..*self }, binding_ids, revisions })
     }
 
+    /// Copies the bindings of a map under their new names, with their drift references and revision logs.
     fn copy_bindings(&self, map: MapId, target: &MapTarget, to: &mut Stored) {
-        for (former, binding) in self.stored.bindings.iter().filter(|(_, binding)| binding.map == map) {
-            let name = target.rename(former);
-            let rename = |one: &mut Binding| (one.name, one.spec.map) = (name.clone(), target.name.clone());
+        for (old_name, binding) in self.stored.bindings.iter().filter(|(_, binding)| binding.map == map) {
+            let name = target.rename(old_name);
+            let rename = |copy: &mut Binding| {
+                copy.name.clone_from(&name);
+                copy.spec.map.clone_from(&target.name);
+            };
             to.bindings.insert(name.clone(), Arc::new(binding.edited(&rename)));
-            to.reference_shares
-                .extend(self.stored.reference_shares.get(former).map(|shares| (name, shares.clone())));
+            if let Some(shares) = self.stored.reference_shares.get(old_name) {
+                to.reference_shares.insert(name, shares.clone());
+            }
         }
-        for (former, revisions) in self.stored.revision_logs.iter() {
+
+        // A log outlives its binding, and may also have revisions of other maps.
+        for (old_name, revisions) in self.stored.revision_logs.iter() {
             for (number, revision) in revisions.iter().filter(|(_, revision)| revision.map() == map) {
-                let log = Arc::make_mut(&mut to.revision_logs).entry(target.rename(former)).or_default();
+                let log = Arc::make_mut(&mut to.revision_logs).entry(target.rename(old_name)).or_default();
                 log.insert(*number, Arc::new(revision.with_map_name(&target.name)));
             }
         }
@@ -111,10 +140,13 @@ impl Metadata {
     fn copy_models(&self, target: &MapTarget, to: &mut Stored) {
         let logged =
             to.revision_logs.values().flat_map(BTreeMap::values).filter_map(|revision| revision.live_model());
-        let used =
-            BTreeSet::from_iter(to.bindings.values().filter_map(|binding| binding.model()).chain(logged));
+        let used: BTreeSet<_> =
+            to.bindings.values().filter_map(|binding| binding.model()).chain(logged).collect();
+
         for (name, model) in &self.stored.models {
             let is_used = |version: &u32| used.contains(&(name.as_str(), *version));
+
+            // The versions that are left out count as removed, so that their numbers are not reused.
             let mut part = Model::clone(model);
             part.retired.extend(model.versions.keys().filter(|version| !is_used(version)));
             part.versions.retain(|version, _| is_used(version));
@@ -125,35 +157,46 @@ impl Metadata {
                 let renamed = by_binding.iter().map(|(binding, blob)| (target.rename(binding), *blob));
                 *by_binding = renamed.filter(|(binding, _)| to.bindings.contains_key(binding)).collect();
             }
-            to.models.extend((!part.versions.is_empty()).then(|| (name.clone(), Arc::new(part))));
+
+            if !part.versions.is_empty() {
+                to.models.insert(name.clone(), Arc::new(part));
+            }
         }
     }
 }
 
 /// A map under its new name, with the new names of the maps of its family wherever it refers to them.
 fn renamed_map(map: &Map, names: &BTreeMap<&str, String>) -> Map {
+    let rename = |name: &mut String| {
+        if let Some(new_name) = names.get(name.as_str()) {
+            name.clone_from(new_name);
+        }
+    };
+
     let mut map = map.clone();
-    let latest =
-        map.rolling.iter_mut().filter_map(|rolling| rolling.latest.as_mut()).map(|latest| &mut latest.map);
-    let lookups = map.enrichment.sections.iter_mut().filter_map(|section| match section {
-        Section::Lookup(lookup) => Some(&mut lookup.map),
-        Section::Windows(_) => None,
-    });
-    for name in latest.chain(lookups).chain([&mut map.name]) {
-        if let Some(new) = names.get(name.as_str()) {
-            name.clone_from(new);
+    rename(&mut map.name);
+    if let Some(rolling) = &mut map.rolling
+        && let Some(latest) = &mut rolling.latest
+    {
+        rename(&mut latest.map);
+    }
+    for section in &mut map.enrichment.sections {
+        match section {
+            Section::Lookup(lookup) => rename(&mut lookup.map),
+            Section::Windows(_) => {}
         }
     }
     map
 }
 
+/// The ids under which a binding may have stored scores: its former ones, its candidate's and its own.
 fn ids_of(binding: &Binding) -> impl Iterator<Item = BindingId> {
     let candidate = binding.candidate.iter().map(|candidate| candidate.binding.id);
     binding.former.iter().map(|former| former.id).chain(candidate).chain([binding.id])
 }
 
 impl Binding {
-    /// A copy with the same edit of itself and of its candidate.
+    /// Returns a copy in which `edit` has been applied to the binding and to its candidate.
     pub(crate) fn edited(&self, edit: &dyn Fn(&mut Binding)) -> Binding {
         let mut copy = self.clone();
         edit(&mut copy);
@@ -170,7 +213,7 @@ impl RestoredMap {
         self.maps.get(&former).copied().unwrap_or_default()
     }
 
-    /// The same for a binding.
+    /// The cluster's id for a binding of the backup.
     pub(crate) fn binding(&self, former: BindingId) -> BindingId {
         self.bindings.get(&former).copied().unwrap_or_default()
     }

@@ -1,4 +1,9 @@
-//! The part of the catalog that a backup has, and the steps that restore it.
+//! The part of the catalog that a backup contains, and the steps that restore it.
+//!
+//! A restore is a sequence of commands, each with one [`RestoreStep`]. The first steps install the
+//! [`Metadata`], which is split up because the size of a command is limited. The client then loads the rows,
+//! and ends the restore. In between, the catalog has a [`Restoring`], and the restored maps are not served:
+//! rows that are yet to come would seem absent.
 //!
 //! [`accounts`] has the users and providers of a backup, and [`map`] the part that is needed to restore a
 //! single map. [`schedule`] defines when the cluster takes backups by itself.
@@ -29,7 +34,8 @@ pub struct Metadata {
     pub(super) next_map: u32,
     pub(super) next_schema: u32,
     pub(super) next_binding: u32,
-    /// Above the job in any lineage, so a backup takes it after its rows.
+    /// The next job id. It must be above every job that the lineage of a row names, so a backup reads it
+    /// after its rows.
     pub(super) next_job: u32,
 }
 
@@ -43,8 +49,8 @@ impl Metadata {
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
     }
 
-    /// The metadata of a backup that has begun with this, and has read its last rows under `last`. None if
-    /// their definitions differ.
+    /// The metadata of a backup that began under `self`, and read its last rows under `last`. `None` if their
+    /// definitions differ.
     ///
     /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster.
     pub fn up_to(&self, last: &Metadata) -> Option<Metadata> {
@@ -52,14 +58,18 @@ impl Metadata {
         next.stored.bindings.clone_from(&last.stored.bindings);
         next.stored.revision_logs.clone_from(&last.stored.revision_logs);
         next.stored.reference_shares.clone_from(&last.stored.reference_shares);
-        if !self.stored.bindings.keys().eq(last.stored.bindings.keys()) || !next.has_same_definitions(last) {
+        let has_same_bindings = self.stored.bindings.keys().eq(last.stored.bindings.keys());
+        if !has_same_bindings || !next.has_same_definitions(last) {
             return None;
         }
+
         // The first rows may name revisions that were forgotten since.
         let logs = Arc::make_mut(&mut next.stored.revision_logs);
-        for (name, first) in self.stored.revision_logs.iter() {
+        for (name, first_log) in self.stored.revision_logs.iter() {
             let log = logs.entry(name.clone()).or_default();
-            *log = first.clone().into_iter().chain(std::mem::take(log)).collect();
+            for (number, revision) in first_log {
+                log.entry(*number).or_insert_with(|| revision.clone());
+            }
         }
         Some(next)
     }
@@ -105,7 +115,7 @@ pub enum RestoreStep {
         backup: u64,
         /// Its metadata.
         metadata: Box<Metadata>,
-        /// For each map whose features await a backfill, the number of series that do not.
+        /// For each map whose rolling features await a backfill, the number of its series that are ready.
         ready_series: BTreeMap<MapId, usize>,
     },
     /// A running cluster takes one map of a backup, under new ids.
@@ -114,8 +124,8 @@ pub enum RestoreStep {
         backup: u64,
         /// The map's metadata.
         map: Box<MapMetadata>,
-        /// For each map whose features await a backfill, by its id in the backup, the number of series that
-        /// do not.
+        /// For each map whose rolling features await a backfill, by its id in the backup, the number of its
+        /// series that are ready.
         ready_series: BTreeMap<MapId, usize>,
     },
     /// A source takes some of its finished files. It is idempotent.
@@ -134,10 +144,10 @@ pub enum RestoreStep {
         /// The revisions.
         revisions: RevisionBatch,
     },
-    /// All rows are there.
+    /// Ends the restore, after all rows have been loaded.
     End {
-        /// Compare-and-set: the restore that they belong to. Another client may have aborted it, and begun
-        /// its own.
+        /// Compare-and-set: the restore that the rows belong to. Another client may have aborted it, and
+        /// begun its own.
         restoring: Arc<Restoring>,
         /// The accounts that a cluster gains if it is restored as a whole.
         accounts: Accounts,
@@ -153,17 +163,18 @@ pub struct Restoring {
     pub backup: u64,
     /// The one map that is restored; none if the whole cluster is.
     pub map: Option<RestoredMap>,
-    /// For each restored map whose features await a backfill, the number of series that do not.
+    /// For each restored map whose rolling features await a backfill, the number of its series that are
+    /// ready.
     pub ready_series: BTreeMap<MapId, usize>,
 }
 
 impl Restoring {
-    /// Whether it fills this map.
+    /// Whether the restore loads rows into this map.
     pub fn fills(&self, map: MapId) -> bool {
         self.map.as_ref().is_none_or(|restored| restored.maps.values().any(|id| *id == map))
     }
 
-    /// Whether it fills all maps.
+    /// Whether the whole cluster is restored, rather than one map.
     pub fn fills_cluster(&self) -> bool {
         self.map.is_none()
     }
@@ -171,10 +182,13 @@ impl Restoring {
     /// The `unavailable` error for a request that has to wait for its end.
     #[cold]
     pub fn refusal(&self) -> Error {
-        let what =
-            self.map.as_ref().map_or("a backup".to_owned(), |map| format!("the map `{}`", map.target.name));
+        let what = match &self.map {
+            Some(map) => format!("the map `{}`", map.target.name),
+            None => "a backup".to_owned(),
+        };
         Error::unavailable(format!("{what} is being restored")).hint(
-            "wait for `embergrid restore`; if it was interrupted, run it again with the same backup, or give it up with `embergrid restore --abort`",
+            "wait for `embergrid restore`; if it was interrupted, run it again with the same backup, \
+             or give it up with `embergrid restore --abort`",
         )
     }
 }

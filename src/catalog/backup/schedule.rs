@@ -1,5 +1,7 @@
-//! Backup schedules (protocol rule 103). The catalog has the last complete backup of each, so any node can
-//! tell that one is due.
+//! Backup schedules, by which the cluster takes backups on its own (protocol rule 103).
+//!
+//! The catalog records the last complete backup of each schedule. So whichever node a schedule is placed on
+//! can tell when the next one is due, and keeps no state of its own.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -40,9 +42,21 @@ pub struct CompleteBackup {
 impl BackupSchedule {
     /// The time at which the next backup is due; none if it is paused.
     pub fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.spec.paused {
+            return None;
+        }
+
         let after_last = self.last.as_ref().and_then(|last| self.cadence.due_after(last.at, now));
-        let due_at = after_last.unwrap_or(self.applied_at.min(now));
-        (!self.spec.paused).then_some(due_at)
+        Some(after_last.unwrap_or(self.applied_at.min(now)))
+    }
+
+    /// Whether a reported backup began before the recorded one, and so must not replace it. A node that has
+    /// lost the schedule may report late. A record that is more than one period ahead is from a wrong clock,
+    /// and does not count.
+    fn has_later_backup_than(&self, backup: &CompleteBackup) -> bool {
+        let Some(last) = &self.last else { return false };
+        let ahead_ms = last.at.0.saturating_sub(backup.at.0);
+        (1..=self.cadence.every_ms).contains(&ahead_ms)
     }
 
     /// The directory of its backups, relative to its connection.
@@ -57,8 +71,8 @@ impl Catalog {
         &self.stored.schedules
     }
 
-    /// The node that takes the backups of a schedule; none if no node can. It is placed as a connector is
-    /// (protocol rule 75).
+    /// The node that takes the backups of a schedule; none if no node can. As with a connector, it is the
+    /// primary of a home partition (protocol rule 75), which a hash of the schedule's name selects.
     pub fn backup_node(&self, schedule: &BackupSchedule) -> Option<NodeId> {
         let Digest([low, high, ..]) = Digest::of(schedule.name.as_bytes());
         self.task_node(u16::from_le_bytes([low, high]).into(), &schedule.spec.connection)
@@ -72,16 +86,16 @@ impl Catalog {
     ) -> Result<()> {
         let schedule =
             Arc::make_mut(self.stored.schedules.get_mut(name).ok_or_else(|| unknown("backup", name))?);
-        // A node that has lost the schedule may report late. A record that is further ahead is from a wrong
-        // clock.
-        let is_overtaken = |new: &CompleteBackup| {
-            schedule.last.as_ref().is_some_and(|last| {
-                (1..=schedule.cadence.every_ms).contains(&last.at.0.saturating_sub(new.at.0))
-            })
-        };
-        let new = outcome.clone().ok().filter(|new| !is_overtaken(new));
-        schedule.last = new.or(schedule.last.take());
-        schedule.error = outcome.clone().err();
+        match outcome {
+            Ok(backup) => {
+                if !schedule.has_later_backup_than(backup) {
+                    schedule.last = Some(backup.clone());
+                }
+                schedule.error = None;
+            }
+            Err(error) => schedule.error = Some(error.clone()),
+        }
+
         self.connectors_version = ConnectorsVersion(self.connectors_version.0 + 1);
         Ok(())
     }

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use self::{quantity::Quantity, rollout::Candidate};
 use crate::model::ModelVersion;
 
-/// The words after which a report of changes names the rules of a binding. Seeing those takes the grant
-/// `read`.
+/// The words that precede the rules of a binding in a report of changes. A user needs the grant `read` to see
+/// those rules.
 pub const RULE_ORDER: &str = "decides new writes by the rules";
 
 /// The most former definitions that a binding remembers.
@@ -49,8 +49,8 @@ pub struct Binding {
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores
     /// outlive the version that computed them, and depend on what that version has read.
     pub read_by: BTreeMap<String, RangeInclusive<u32>>,
-    /// For each column, the first and the last of its revisions whose rules have read it. The range is open
-    /// while they do.
+    /// For each column, the first and the last revision whose rules have read it. The range ends at
+    /// `u32::MAX` while the present rules read it.
     pub read_by_rules: BTreeMap<String, RangeInclusive<u32>>,
     /// The definitions with other ids that it has replaced or served beside, newest first. Rows may still
     /// have their scores.
@@ -88,8 +88,6 @@ impl Binding {
         quantities: BTreeMap<String, Quantity>,
         model: Option<&ModelVersion>,
     ) -> Self {
-        let read_by = BTreeMap::new();
-        let former = Vec::new();
         Binding {
             id,
             name: file.name,
@@ -98,9 +96,9 @@ impl Binding {
             map,
             model_version: None,
             quantities,
-            read_by,
+            read_by: BTreeMap::new(),
             read_by_rules: BTreeMap::new(),
-            former,
+            former: Vec::new(),
             previous: None,
             is_pinned: false,
             left_alias: None,
@@ -111,7 +109,7 @@ impl Binding {
 
     /// The name and the version of its model.
     pub fn model(&self) -> Option<(&str, u32)> {
-        self.spec.model_name().zip(self.model_version)
+        Some((self.spec.model_name()?, self.model_version?))
     }
 
     /// The alias that it follows.
@@ -136,19 +134,23 @@ impl Binding {
         model: &ModelVersion,
         before: Option<&Binding>,
     ) -> Result<BTreeMap<String, Quantity>> {
-        let resolve = |(column, text): (&String, &String)| {
-            let kept = before.and_then(|before| {
-                let held = before.quantities.get(column)?;
-                (before.spec.outputs.get(column) == Some(text) || held.to_string() == *text)
-                    .then(|| held.clone())
-            });
-            let quantity = kept.map_or_else(|| Quantity::select_for(column, text, model), Ok);
-            Ok((column.clone(), quantity.map_err(|error| error.within(format_args!("[outputs] {column}")))?))
-        };
-        spec.outputs.iter().map(resolve).collect()
+        let mut quantities = BTreeMap::new();
+        for (column, text) in &spec.outputs {
+            let quantity = if let Some(before) = before
+                && let Some(held) = before.quantities.get(column)
+                && (before.spec.outputs.get(column) == Some(text) || held.to_string() == *text)
+            {
+                held.clone()
+            } else {
+                Quantity::select_for(column, text, model)
+                    .map_err(|error| error.within(format_args!("[outputs] {column}")))?
+            };
+            quantities.insert(column.clone(), quantity);
+        }
+        Ok(quantities)
     }
 
-    /// The revision `next` in the place of this one, whose stored scores it owns from then on.
+    /// Returns `next` as the successor of this revision. It inherits the scores that this one has stored.
     pub(crate) fn succeeded_by(&self, mut next: Binding) -> Binding {
         next.adopt_decisions_of(self);
         let former = self.as_former().into_iter().chain(self.former.iter().cloned());
@@ -156,40 +158,44 @@ impl Binding {
         Binding { former, previous: Some(self.revision), ..next }
     }
 
-    /// Takes the scores that a canary stores as its own, so that rows keep them after a rollback (protocol
-    /// rule 57).
+    /// Makes this binding the owner of the scores that a canary stores, so that rows keep them after a
+    /// rollback (protocol rule 57).
     pub(crate) fn adopt_scores_of(&mut self, candidate: &Binding) {
         self.adopt_decisions_of(candidate);
         if candidate.id == self.id {
             self.read_by.clone_from(&candidate.read_by);
         } else if self.former.iter().all(|former| former.id != candidate.id) {
-            self.former =
-                candidate.as_former().into_iter().chain(self.former.drain(..)).take(MAX_FORMER).collect();
+            let former = candidate.as_former().into_iter().chain(self.former.drain(..));
+            self.former = former.take(MAX_FORMER).collect();
         }
     }
 
     /// Remembers the columns that the rules of another revision have read.
     fn adopt_decisions_of(&mut self, other: &Binding) {
-        for (column, more) in &other.read_by_rules {
-            let more = *more.start()..=if *more.end() == u32::MAX { other.revision } else { *more.end() };
-            let revisions = self.read_by_rules.entry(column.clone()).or_insert(more.clone());
-            *revisions = *more.start().min(revisions.start())..=*more.end().max(revisions.end());
+        for (column, theirs) in &other.read_by_rules {
+            // A range that is still open ends with the other revision.
+            let first = *theirs.start();
+            let last = if *theirs.end() == u32::MAX { other.revision } else { *theirs.end() };
+
+            let ours = self.read_by_rules.entry(column.clone()).or_insert(first..=last);
+            *ours = first.min(*ours.start())..=last.max(*ours.end());
         }
     }
 
-    /// None without a model.
+    /// The record that a successor keeps of this definition. `None` without a model: then there are no
+    /// scores.
     fn as_former(&self) -> Option<FormerBinding> {
-        let source = |feature: &String| self.spec.features.get(feature).unwrap_or(feature).clone();
-        self.spec.model_name().map(|model| FormerBinding {
-            id: self.id,
-            model: model.to_owned(),
-            columns: self.spec.outputs.keys().cloned().collect(),
-            sources: self
-                .read_by
-                .iter()
-                .map(|(feature, versions)| (source(feature), versions.clone()))
-                .collect(),
-        })
+        let model = self.spec.model_name()?;
+
+        let mut sources = Vec::with_capacity(self.read_by.len());
+        for (feature, versions) in &self.read_by {
+            // A feature without an expression is the column of the same name.
+            let source = self.spec.features.get(feature).unwrap_or(feature);
+            sources.push((source.clone(), versions.clone()));
+        }
+
+        let columns = self.spec.outputs.keys().cloned().collect();
+        Some(FormerBinding { id: self.id, model: model.to_owned(), columns, sources })
     }
 
     /// Whether another definition computes the same features for the same model, in whichever version, and

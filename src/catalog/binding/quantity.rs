@@ -1,7 +1,13 @@
 //! The meaning of a score column, independent of the model's version.
 //!
-//! The text in a binding file is resolved once, when the binding is applied. From then on the column follows
-//! the class label and the role of the output, wherever a version has them.
+//! A binding file names the value of each score column by a text such as `probabilities.fraud` or
+//! `output[1]`. A retrained model may list its classes in another order, and the column must not silently
+//! change its meaning then. So the text is resolved only once, to a [`Quantity`], when the binding is
+//! applied. From then on, [`Quantity::locate`] finds the same class label and the same role of the output in
+//! each version.
+//!
+//! An output may have two names: its name in the model's graph, and a *standard name* for its role, such as
+//! `probabilities`, which is the same in every model format.
 
 use std::fmt;
 
@@ -28,8 +34,10 @@ pub struct Quantity {
     element: Element,
 }
 
+/// The part of an output that a quantity selects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Element {
+    /// The element with this label.
     Label {
         label: String,
         /// The [`numbering`] of its output. A number stands for the same class only among the same numbers.
@@ -74,11 +82,12 @@ impl Quantity {
     /// by its standard name or by its name in the graph.
     pub fn select(text: &str, model: &ModelVersion) -> Result<Quantity> {
         let views = View::all(&model.outputs);
-        let select = |view: &View<'_>| {
-            let at = view.skipped + view.position(text)?;
-            Some(Quantity::new(view.output, at, &model.outputs))
-        };
-        views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
+        for view in &views {
+            if let Some(position) = view.position(text) {
+                return Ok(Quantity::new(view.output, view.skipped + position, &model.outputs));
+            }
+        }
+        Err(unknown(text, &views, model))
     }
 
     /// Resolves the name of an output of several floats to all of them, as a vector, and any other text as
@@ -94,6 +103,7 @@ impl Quantity {
         let Some(view) = View::all(&model.outputs).into_iter().find(is_vector) else {
             return Quantity::select(text, model);
         };
+
         Ok(Quantity {
             role: view.output.role,
             output: view.output.name.clone(),
@@ -102,25 +112,30 @@ impl Quantity {
         })
     }
 
-    /// As [`select_any`](Self::select_any), for a score column. Refuses a position if the column is named
-    /// like another class.
+    /// Like [`select_any`](Self::select_any), for a score column. It refuses a position if the column is
+    /// named like another class: for example, a column `fraud` with `probabilities[0]`, if that class is
+    /// `legit`.
     pub(crate) fn select_for(column: &str, text: &str, model: &ModelVersion) -> Result<Quantity> {
         let quantity = Quantity::select_any(text, model)?;
         if !quantity.is_text_by_position(text) {
             return Ok(quantity);
         }
+
         let output = &model.outputs[quantity.locate(model)?.output];
-        let named = named_class(&Vec::from_iter(output.labels()), column);
-        match named.map(|at| Quantity::new(output, at, &model.outputs)).filter(|named| *named != quantity) {
-            Some(named) => Err(Error::invalid(format!(
-                "`{text}` is `{quantity}`, but the column is named like another class"
-            ))
-            .hint(match output.lacks_complement(&model.outputs) {
-                true => "the output scores only this class: name the column after it".to_owned(),
-                false => format!("name the class: `{named}`"),
-            })),
-            None => Ok(quantity),
+        let labels: Vec<&str> = output.labels().collect();
+        let Some(position) = named_class(&labels, column) else { return Ok(quantity) };
+        let named = Quantity::new(output, position, &model.outputs);
+        if named == quantity {
+            return Ok(quantity);
         }
+
+        let hint = if output.lacks_complement(&model.outputs) {
+            "the output scores only this class: name the column after it".to_owned()
+        } else {
+            format!("name the class: `{named}`")
+        };
+        let message = format!("`{text}` is `{quantity}`, but the column is named like another class");
+        Err(Error::invalid(message).hint(hint))
     }
 
     /// Whether it is a class whose label is a text, and `selector` has chosen it without that label.
@@ -138,14 +153,18 @@ impl Quantity {
         let is_standard = |output: &OutputSignature| {
             self.is_standard && output.role == self.role && output.standard_name(outputs).is_some()
         };
-        let at = outputs.iter().position(is_named).or_else(|| outputs.iter().position(is_standard));
-        let at = at.ok_or_else(|| self.lacks_output(model))?;
-        let output = &outputs[at];
+        let index = outputs.iter().position(is_named).or_else(|| outputs.iter().position(is_standard));
+        let index = index.ok_or_else(|| self.lacks_output(model))?;
+        let output = &outputs[index];
+
+        // A binary classifier may give only the probability of its second class. The first label then has no
+        // element in the tensor, and stands for the complement.
         let label = self.element.position(output).ok_or_else(|| self.lacks_element(output, model))?;
-        let element = label.checked_sub(output.negative_class.iter().len());
+        let element = label.checked_sub(labels_without_element(output));
+
         let vector_len = if let Element::All { width } = self.element { Some(width as u32) } else { None };
         Ok(Location {
-            output: at,
+            output: index,
             element: element.unwrap_or(0),
             is_complement: element.is_none(),
             vector_len,
@@ -162,7 +181,10 @@ impl Quantity {
             model.version,
             given.join(", ")
         ))
-        .hint("if it is a classifier, name its classes with `labels` in its manifest; to store something else, delete the binding first")
+        .hint(
+            "if it is a classifier, name its classes with `labels` in its manifest; \
+             to store something else, delete the binding first",
+        )
     }
 
     fn lacks_element(&self, output: &OutputSignature, model: &ModelVersion) -> Error {
@@ -181,15 +203,20 @@ impl Quantity {
                 format!("has {} elements there, not {width}", output.elements.len())
             }
         };
+
         let error = Error::invalid(format!("the column holds `{self}`, and `{version}` {lacks}"));
         error.hint(match (&self.element, output.is_numbered()) {
             (Element::Label { numbering: Some(_), .. }, _) => {
-                "name the classes with `labels` in the manifest, or `classes=` in Python, and bind the column to a name; or delete the binding first"
+                "name the classes with `labels` in the manifest, or `classes=` in Python, \
+                 and bind the column to a name; or delete the binding first"
             }
             (Element::Label { .. }, true) => {
-                "if these numbers stand for the same classes, name them with `labels` in the manifest, or `classes=` in Python"
+                "if these numbers stand for the same classes, name them with `labels` in the manifest, \
+                 or `classes=` in Python"
             }
-            (Element::All { .. }, _) => "declare a score column of the new length, and bind the version to that",
+            (Element::All { .. }, _) => {
+                "declare a score column of the new length, and bind the version to that"
+            }
             _ => "apply a binding without this column first, or delete the binding",
         })
     }
@@ -200,11 +227,18 @@ impl Element {
     fn position(&self, output: &OutputSignature) -> Option<usize> {
         match self {
             Element::Label { label, numbering: bound } => {
-                find_label(output.labels(), label).filter(|_| *bound == numbering(output))
+                if *bound != numbering(output) {
+                    return None;
+                }
+                find_label(output.labels(), label)
             }
             Element::Position { at, width } => (output.elements.len() == *width).then_some(*at),
             Element::All { width } => {
-                output.labels().count().checked_sub(*width).filter(|_| *width >= output.elements.len())
+                // The vector has every element of the tensor, and may begin with the negative class.
+                if *width < output.elements.len() {
+                    return None;
+                }
+                output.labels().count().checked_sub(*width)
             }
         }
     }
@@ -231,17 +265,18 @@ struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// The standard names first.
+    /// All names of these outputs, the standard names first.
     fn all(outputs: &'a [OutputSignature]) -> Vec<View<'a>> {
-        let standard = |output: &'a OutputSignature| {
-            Some(View { name: output.standard_name(outputs)?, output, skipped: 0 })
-        };
-        let own = |output: &'a OutputSignature| View {
-            name: &output.name,
-            output,
-            skipped: output.negative_class.iter().len(),
-        };
-        outputs.iter().filter_map(standard).chain(outputs.iter().map(own)).collect()
+        let mut views = Vec::new();
+        for output in outputs {
+            if let Some(name) = output.standard_name(outputs) {
+                views.push(View { name, output, skipped: 0 });
+            }
+        }
+        for output in outputs {
+            views.push(View { name: &output.name, output, skipped: labels_without_element(output) });
+        }
+        views
     }
 
     fn labels(&self) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
@@ -263,13 +298,20 @@ impl<'a> View<'a> {
     }
 }
 
-/// The number of labels, if they only count from 0, as boosters, networks and label encoders do whatever the
-/// classes are.
+/// The number of an output's leading labels that have no element in its tensor: one if it has a negative
+/// class.
+fn labels_without_element(output: &OutputSignature) -> usize {
+    usize::from(output.negative_class.is_some())
+}
+
+/// The number of an output's labels, if they merely count from 0. Boosters, neural networks and label
+/// encoders number their classes like that, whatever the classes mean.
 fn numbering(output: &OutputSignature) -> Option<usize> {
     let count = output.labels().count();
     output.labels().all(|label| class_number(label).is_some_and(|number| number < count)).then_some(count)
 }
 
+/// The position of a label. An exact match takes precedence over another spelling of the same class.
 fn find_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone, wanted: &str) -> Option<usize> {
     let exact = labels.clone().position(|label| label == wanted);
     exact.or_else(|| labels.position(|label| is_same_class(label, wanted)))
@@ -278,8 +320,11 @@ fn find_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone, wanted: &st
 /// The error for a text that selects nothing.
 fn unknown(text: &str, views: &[View<'_>], model: &ModelVersion) -> Error {
     let shown = text.escape_debug();
-    let of_output = views.iter().filter(|view| text.starts_with(view.name));
-    let Some(view) = of_output.rev().max_by_key(|view| view.name.len()) else {
+
+    // Find the output that the text refers to: the longest name that it begins with, and of equal ones the
+    // first.
+    let prefixes = views.iter().filter(|view| text.starts_with(view.name));
+    let Some(view) = prefixes.rev().max_by_key(|view| view.name.len()) else {
         let mut names: Vec<&str> = views.iter().map(|view| view.name).collect();
         names.sort_unstable();
         names.dedup();
@@ -290,6 +335,7 @@ fn unknown(text: &str, views: &[View<'_>], model: &ModelVersion) -> Error {
             None => error.hint(format!("its outputs are {}", listing(names.into_iter()))),
         };
     };
+
     let error = Error::invalid(format!("the output `{}` has no element `{shown}`", view.name));
     match nearest(text[view.name.len()..].trim_start_matches('.'), view.labels()) {
         Some(near) => error.hint(format!("did you mean `{}.{near}`?", view.name)),

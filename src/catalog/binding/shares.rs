@@ -1,5 +1,7 @@
-//! Counts of outcomes, rules and labels. As a reference for drift they are small enough for the catalog,
-//! unlike histograms.
+//! Counts of how often a binding gives each outcome, each rule fires, and each label is set.
+//!
+//! Drift detection compares the counts of recent writes with a reference. Unlike the histograms of features
+//! and scores, these counts are small enough to store the reference in the catalog.
 
 use std::{collections::BTreeMap, iter::Sum, sync::Arc};
 
@@ -28,7 +30,9 @@ impl Frequency {
 impl Sum for Frequency {
     fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
         let mut sum = Frequency::default();
-        parts.for_each(|part| sum.merge(part));
+        for part in parts {
+            sum.merge(part);
+        }
         sum
     }
 }
@@ -45,7 +49,9 @@ impl ShareCounts {
 
     /// Adds to all frequencies.
     pub fn merge(&mut self, other: &ShareCounts) {
-        other.iter().for_each(|(kind, name, frequency)| self.add(kind, name, frequency));
+        for (kind, name, frequency) in other.iter() {
+            self.add(kind, name, frequency);
+        }
     }
 
     /// One frequency; without rows if it was never counted.
@@ -55,18 +61,20 @@ impl ShareCounts {
 
     /// All frequencies, by kind and then by name.
     pub fn iter(&self) -> impl Iterator<Item = (VariableKind, &str, Frequency)> {
-        self.0.iter().flat_map(|(kind, names)| names.iter().map(|(name, it)| (*kind, name.as_str(), *it)))
+        self.0.iter().flat_map(|(kind, names)| {
+            names.iter().map(|(name, frequency)| (*kind, name.as_str(), *frequency))
+        })
     }
 
     /// The number of decided rows or, for a binding without rules, of those that may have a label.
     pub fn rows(&self) -> u64 {
-        let rows = |kind| self.of_kind(kind).map(|(_, it)| it.rows).max();
+        let rows = |kind| self.of_kind(kind).map(|(_, frequency)| frequency.rows).max();
         rows(VariableKind::Outcome).or_else(|| rows(VariableKind::Label)).unwrap_or_default()
     }
 
     /// The frequencies of one kind, by name.
     pub fn of_kind(&self, kind: VariableKind) -> impl Iterator<Item = (&str, Frequency)> {
-        self.0.get(&kind).into_iter().flatten().map(|(name, it)| (name.as_str(), *it))
+        self.0.get(&kind).into_iter().flatten().map(|(name, frequency)| (name.as_str(), *frequency))
     }
 }
 

@@ -1,5 +1,8 @@
-//! The reply to a definition that alters a map: each change, and what holds for the rows and windows that
-//! exist.
+//! Explains to the user how a new definition alters an existing map.
+//!
+//! The reply to `embergrid apply` has one sentence for each change, which says what now holds for the rows
+//! and window states that already exist. Each function below compares one aspect of the two definitions, and
+//! returns `None` if that aspect is unchanged.
 
 use embergrid_base::row::{
     Column, Expiry, duration,
@@ -14,18 +17,32 @@ use crate::map::Map;
 
 /// One sentence for each difference between two definitions of a map.
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
-    let mut changes =
-        vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
-    changes.extend([max_memory(before, after), conversion(before, after)]);
+    let mut changes = vec![
+        columns(before, after),
+        ttl(before.expiry, after.expiry),
+        max_idle(before.expiry, after.expiry),
+        max_memory(before, after),
+        conversion(before, after),
+    ];
+
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
         let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
         changes.extend([lateness(old, new), keep(old, new, has_quantile), future(old, new)]);
     }
+
     let old = &before.enrichment;
     let new = &after.enrichment;
-    changes.extend([labels(old, new), deadline(old, new), retired(before, after), added(before, after)]);
-    changes.extend(new.lookups().flat_map(|lookup| [is_static(old, lookup), copies(before, lookup)]));
+    changes.extend([
+        labels(old, new),
+        deadline(old, new),
+        retired(before, after),
+        added_features(before, after),
+    ]);
+    for lookup in new.lookups() {
+        changes.extend([static_setting(old, lookup), copies(before, lookup)]);
+    }
     changes.extend([computed(before, after), replay(before, after)]);
+
     changes.into_iter().flatten().collect()
 }
 
@@ -37,10 +54,13 @@ fn columns(before: &Map, after: &Map) -> Option<String> {
     Some(format!("added {names}: stored rows have null there"))
 }
 
+/// Describes a conversion between a state map, whose rows every write replaces, and an event map, whose rows
+/// the first write fixes.
 fn conversion(before: &Map, after: &Map) -> Option<String> {
     let change = match (before.is_event_map(), after.is_event_map()) {
         (false, true) => {
-            "it is an event map now: a later write of a stored key changes only labels, and a source removes no rows"
+            "it is an event map now: a later write of a stored key changes only labels, and a source \
+             removes no rows"
         }
         (true, false) => {
             "it is a state map now: a write replaces the stored row, and may score and decide it again"
@@ -61,7 +81,8 @@ fn ttl(old: Expiry, new: Expiry) -> Option<String> {
 fn max_idle(old: Expiry, new: Expiry) -> Option<String> {
     let effect = match new.max_idle_ms {
         Some(ms) if old.max_idle_ms.is_none_or(|before| ms < before) => {
-            "stored rows expire too, and are deleted, unless they are read or written within that time from now"
+            "stored rows expire too, and are deleted, unless they are read or written within that time \
+             from now"
         }
         Some(_) => "it holds for stored rows too, whose idle time begins now",
         None => "stored rows no longer expire for being idle",
@@ -80,32 +101,28 @@ fn max_memory(before: &Map, after: &Map) -> Option<String> {
 }
 
 fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
-    let effect = match new.lateness_ms > old.lateness_ms {
-        true => {
-            "stored rows keep their features, and an event time that is too late for its entity now stays so: \
-             existing windows have dropped what it would read. The exception is an entity that is forgotten already: \
-             its late events get features that lack its forgotten events"
-        }
-        false => "it holds for every entity from now on; stored rows keep their features",
+    let effect = if new.lateness_ms > old.lateness_ms {
+        "stored rows keep their features, and an event time that is too late for its entity now stays so: \
+         existing windows have dropped what it would read. The exception is an entity that is forgotten \
+         already: its late events get features that lack its forgotten events"
+    } else {
+        "it holds for every entity from now on; stored rows keep their features"
     };
     setting("lateness", duration::format(old.lateness_ms), duration::format(new.lateness_ms), effect)
 }
 
 fn keep(old: &Rolling, new: &Rolling, has_quantile: bool) -> Option<String> {
-    let effect = match new.keep > old.keep {
-        true => {
-            "stored rows keep their features, and events that are folded stay so: \
-             an existing window is exact once they have left it"
-        }
-        false => {
-            "stored rows keep their features; existing windows are folded with their entity's next events"
-        }
+    let effect = if new.keep > old.keep {
+        "stored rows keep their features, and events that are folded stay so: \
+         an existing window is exact once they have left it"
+    } else {
+        "stored rows keep their features; existing windows are folded with their entity's next events"
     };
-    let quantiles = match has_quantile {
-        true => {
-            ". Quantiles are of the newest `keep` events, so their values change, and are null while one of those is folded"
-        }
-        false => "",
+    let quantiles = if has_quantile {
+        ". Quantiles are of the newest `keep` events, so their values change, and are null while one of \
+         those is folded"
+    } else {
+        ""
     };
     setting("keep", old.keep.to_string(), new.keep.to_string(), &format!("{effect}{quantiles}"))
 }
@@ -118,8 +135,8 @@ fn future(old: &Rolling, new: &Rolling) -> Option<String> {
 fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
     let names = names(new.labels.iter().filter(|label| !old.labels.contains(label)))?;
     Some(format!(
-        "declared {names} as labels: only windows with `on` may read them, and a put that omits them keeps them; \
-         a stored label counts in windows only if it has a time"
+        "declared {names} as labels: only windows with `on` may read them, and a put that omits them keeps \
+         them; a stored label counts in windows only if it has a time"
     ))
 }
 
@@ -129,22 +146,25 @@ fn deadline(old: &Enrichment, new: &Enrichment) -> Option<String> {
     setting("deadline_ms", old, new, "it holds for writes from now on; reads that were missed stay null")
 }
 
-fn is_static(old: &Enrichment, lookup: &Lookup) -> Option<String> {
+fn static_setting(old: &Enrichment, lookup: &Lookup) -> Option<String> {
     let known = old.lookups().find(|known| known.name == lookup.name)?;
-    let effect = match lookup.is_static {
-        true => "old rows may take the present values of the other map",
-        false => "stored rows keep their values, and old rows get no others",
+    let effect = if lookup.is_static {
+        "old rows may take the present values of the other map"
+    } else {
+        "stored rows keep their values, and old rows get no others"
     };
     let change = setting("static", known.is_static.to_string(), lookup.is_static.to_string(), effect)?;
     Some(format!("lookup `{}`: {change}", lookup.name))
 }
 
+/// Describes the columns that a lookup newly copies from another map.
 fn copies(before: &Map, lookup: &Lookup) -> Option<String> {
     let known = before.active_columns();
     let added: Vec<String> = lookup.column_names().filter(|name| !known.contains(name)).collect();
-    let effect = match lookup.is_static {
-        true => "a job looks up the values for stored rows",
-        false => "stored rows are not looked up, because the lookup is not `static`",
+    let effect = if lookup.is_static {
+        "a job looks up the values for stored rows"
+    } else {
+        "stored rows are not looked up, because the lookup is not `static`"
     };
     Some(format!("added {}, from the map `{}`: {effect}", names(added.iter())?, lookup.map))
 }
@@ -156,6 +176,7 @@ fn computed(before: &Map, after: &Map) -> Option<String> {
     Some(format!("added {names}: a job computes the values for stored rows"))
 }
 
+/// Warns that the backfill of added features also replays the rows that were loaded as history.
 fn replay(before: &Map, after: &Map) -> Option<String> {
     let replays = !after.enrichment.sections.is_empty() && !after.features_added(Some(before)).is_empty();
     let change = "the job also replays pending rows: their windows will lack history that is loaded later";
@@ -168,22 +189,27 @@ fn retired(before: &Map, after: &Map) -> Option<String> {
     let columns = before.schema()?.columns().iter().map(|column| &column.name);
     let names = names(columns.filter(|name| old.contains(*name) && !new.contains(*name)))?;
     Some(format!(
-        "retired {names}, which the definition lacks: stored rows keep their values, new rows have null there"
+        "retired {names}, which the definition lacks: stored rows keep their values, new rows have null \
+         there"
     ))
 }
 
-/// A backfill knows only the rows, and windows may reach further back than those (protocol rule 36).
-fn added(before: &Map, after: &Map) -> Option<String> {
+/// Describes the added rolling features, and the gaps in their values.
+///
+/// A backfill computes the values from the stored rows only, and a window may reach further back than those
+/// (protocol rule 36). For example, a window of 30 days cannot be computed from rows that expire after 7.
+fn added_features(before: &Map, after: &Map) -> Option<String> {
     let added = after.features_added(Some(before));
     let features = || after.features().filter(|feature| added.contains(&feature.name));
     let window_ms = features().map(|feature| feature.window_ms).max()?;
     let names = names(features().map(|feature| &feature.name))?;
+
     let window = duration::format(window_ms);
-    let lifetimes = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten();
-    let gap = if lifetimes.min().is_some_and(|ms| ms.cast_signed() < window_ms) {
+    let shortest_lifetime_ms = [before.expiry.ttl_ms, before.expiry.max_idle_ms].into_iter().flatten().min();
+    let gap = if shortest_lifetime_ms.is_some_and(|ms| ms.cast_signed() < window_ms) {
         format!(
-            "rows expire ({}) sooner than a window of {window} ends, so values may be missing in all stored rows, and in new \
-             ones for up to {window} from now",
+            "rows expire ({}) sooner than a window of {window} ends, so values may be missing in all stored \
+             rows, and in new ones for up to {window} from now",
             before.expiry
         )
     } else {
@@ -193,7 +219,7 @@ fn added(before: &Map, after: &Map) -> Option<String> {
     Some(format!("added {names}: a job computes the values from the rows that the map still has; {gap}"))
 }
 
-/// None if the setting is as it was.
+/// Describes the change of a setting and its effect. Returns `None` if the value is unchanged.
 fn setting(name: &str, old: String, new: String, effect: &str) -> Option<String> {
     (old != new).then(|| format!("`{name}` is {new}, was {old}: {effect}"))
 }
@@ -202,7 +228,8 @@ fn time_or_none(ms: Option<u64>) -> String {
     ms.map_or_else(|| "none".to_owned(), |ms| duration::format(ms.cast_signed()))
 }
 
-/// None without any.
+/// Formats a list of names. Returns `None` if it is empty.
 fn names<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
-    Some(listing(names.map(String::as_str))).filter(|listed| !listed.is_empty())
+    let listed = listing(names.map(String::as_str));
+    if listed.is_empty() { None } else { Some(listed) }
 }

@@ -1,4 +1,7 @@
-//! CA rotation for client connections: the active CA, and the announced one that will replace it.
+//! Rotation of the certificate authority (CA) for client connections.
+//!
+//! `Catalog::authorities` holds the active CA, and after it at most one announced CA. A rotation takes two
+//! commands, so that clients can come to trust the new CA between its announcement and its activation.
 
 use std::sync::Arc;
 
@@ -7,9 +10,10 @@ use embergrid_types::Error;
 use super::Change;
 use crate::{access::authority::Authority, command::Response, state::Catalog};
 
+/// Adds the cluster's first CA if `is_first`, and otherwise announces the next one.
 pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) -> Change {
     match (catalog.authorities.len(), is_first) {
-        // Another node was faster.
+        // Several nodes may propose a first CA, and another one was faster.
         (1.., true) => return Ok((Response::Authority { changed: false }, false)),
         (2.., false) => {
             return Err(Error::conflict("a new CA is announced already")
@@ -20,6 +24,7 @@ pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) 
     Ok((Response::Authority { changed: true }, true))
 }
 
+/// Activates the announced CA by removing the one before it.
 pub(super) fn switch(catalog: &mut Catalog) -> Change {
     if catalog.authorities.len() < 2 {
         return Err(Error::conflict("there is no announced CA to switch to")

@@ -1,5 +1,13 @@
-//! Bindings. Only names and score columns are checked here. The rest was checked before the command was
-//! proposed, by compiling the binding.
+//! Adds, replaces and deletes bindings. A binding scores the rows of a map with a model when they are
+//! written, and stores the results in score columns.
+//!
+//! Each definition of a binding is a numbered *revision*. The *stable* revision serves the rows, while a
+//! *candidate* may be tried beside it (see `rollouts`). Stored scores name the binding's id, so a revision
+//! keeps the id as long as its scores mean the same. The definitions that had other ids are remembered as
+//! *former* ones, because rows may still have their scores.
+//!
+//! Only names and score columns are checked here. The rest was checked before the command was proposed, by
+//! compiling the binding.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,8 +28,9 @@ use crate::{
     state::Catalog,
 };
 
-/// Adds or replaces a binding. [`claim_columns`] completes it.
+/// Adds or replaces a binding. The caller must call [`claim_columns`] afterwards.
 pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
+    // A binding that moves to another map is treated as a new one.
     let map = catalog.map(&file.spec.map)?.id;
     let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map).cloned();
     let before = before.as_deref();
@@ -31,18 +40,22 @@ pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
     if let Some(candidate) = catalog.candidate(&file.name) {
         return Err(in_rollout(candidate, "its definition cannot change"));
     }
+
     let mut binding = define(catalog, file, before, before)?;
     if let Some(before) = before {
+        // A version that a promotion or a rollback has pinned stays pinned while the spec keeps naming it.
         let is_pinned = before.is_pinned && before.spec.model == binding.spec.model;
-        let left_alias = before.left_alias.clone().filter(|_| is_pinned);
+        let left_alias = if is_pinned { before.left_alias.clone() } else { None };
         binding = Binding { is_pinned, left_alias, ..before.succeeded_by(binding) };
     }
     install(catalog, binding);
     Ok(())
 }
 
-/// The next revision of a binding, without former definitions. It takes the id of `present` if their scores
-/// mean the same, and its columns keep the quantities that they hold in `template`.
+/// Builds the next revision of a binding, without its former definitions, and does not store it.
+///
+/// The revision takes the id of `present` if their scores mean the same, and a new id otherwise. Its score
+/// columns keep the quantities (such as the probability of one class) that they hold in `template`.
 pub(super) fn define(
     catalog: &mut Catalog,
     file: BindingFile,
@@ -54,11 +67,17 @@ pub(super) fn define(
     let version = file.spec.model.as_ref().map(|model| resolve(catalog, model)).transpose()?;
     let version = version.as_deref();
     check_outputs(map, &file.spec)?;
-    present.map_or(Ok(()), |present| check_outcome_column(&present.spec, &file.spec))?;
-    let resolve = |version| Binding::resolve_outputs(&file.spec, version, template);
-    let quantities = version.map(resolve).transpose()?.unwrap_or_default();
+    if let Some(present) = present {
+        check_outcome_column(&present.spec, &file.spec)?;
+    }
+
+    let quantities = match version {
+        Some(version) => Binding::resolve_outputs(&file.spec, version, template)?,
+        None => BTreeMap::new(),
+    };
     let revision = catalog.next_revision(&file.name);
     let read_by_rules = rule_columns(map, &file.spec).map(|column| (column, revision..=u32::MAX)).collect();
+
     let map = map.id;
     let (id, read_by) = match present {
         // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
@@ -67,8 +86,9 @@ pub(super) fn define(
         }
         _ => (BindingId(take(&mut catalog.next.binding, "binding")?), BTreeMap::new()),
     };
-    Ok(Binding { revision, read_by, read_by_rules, ..Binding::new(id, file, map, quantities, None) }
-        .with_version(version))
+    let binding =
+        Binding { revision, read_by, read_by_rules, ..Binding::new(id, file, map, quantities, None) };
+    Ok(binding.with_version(version))
 }
 
 /// The names of the columns that the rules of a spec read. A rule that does not parse is refused when the
@@ -77,11 +97,11 @@ fn rule_columns(map: &Map, spec: &BindingSpec) -> impl Iterator<Item = String> {
     let rules = spec.decision.iter().flat_map(|decision| &decision.rules);
     let conditions = rules.filter_map(|rule| Predicate::parse(&rule.when, &map.scope()).ok());
     conditions
-        .flat_map(|condition| Vec::from_iter(condition.columns()))
-        .filter_map(|at| Some(map.schema()?.columns()[at].name.clone()))
+        .flat_map(|condition| condition.columns().collect::<Vec<_>>())
+        .filter_map(|index| Some(map.schema()?.columns()[index].name.clone()))
 }
 
-/// Makes a revision the stable one.
+/// Makes a revision the stable one, and fails the jobs that worked under the revision that it replaces.
 pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
     if catalog.binding(&binding.name).is_ok_and(|before| before.map != binding.map) {
         forget_references(catalog, &binding.name);
@@ -107,19 +127,26 @@ fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion
     catalog.resolve(model).cloned()
 }
 
-/// Makes a binding the only owner of its columns: no other one may write them, and former definitions lose
-/// them. Its own keep those that hold its scores.
+/// Makes a binding the only owner of its score columns.
+///
+/// No other binding may write them, and former definitions on the same map lose them. The exception is that
+/// the binding's own former definitions keep the columns that it still fills with scores.
 pub(crate) fn claim_columns(catalog: &mut Catalog, name: &str) -> Result<()> {
     let binding = catalog.binding(name)?.clone();
     check_owner(catalog, &binding)?;
-    let all = catalog.stored.bindings.values_mut();
-    for other in all.filter(|other| other.map == binding.map && !other.former.is_empty()) {
+
+    for other in catalog.stored.bindings.values_mut() {
+        if other.map != binding.map || other.former.is_empty() {
+            continue;
+        }
         let is_own = other.name == name;
         let is_kept = |column: &String| {
             (is_own && binding.spec.outputs.contains_key(column))
                 || binding.spec.columns().all(|claimed| claimed != column)
         };
-        Arc::make_mut(other).former.iter_mut().for_each(|former| former.columns.retain(is_kept));
+        for former in &mut Arc::make_mut(other).former {
+            former.columns.retain(is_kept);
+        }
     }
     Ok(())
 }
@@ -130,40 +157,43 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
             .hint("create the map with a schema")
     })?;
+
     for column in spec.columns() {
-        if !schema.columns()[schema.require(column)?].is_score {
-            let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
-            return Err(Error::invalid(format!("the column `{column}` is not a score")).hint(
-                match scores[..] {
-                    [] => format!("declare it under `scores` in the schema of `{}`", map.name),
-                    _ => {
-                        format!("the scores are {}", listing(scores.iter().map(|score| score.name.as_str())))
-                    }
-                },
-            ));
+        if schema.columns()[schema.require(column)?].is_score {
+            continue;
         }
+        let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
+        let hint = if scores.is_empty() {
+            format!("declare it under `scores` in the schema of `{}`", map.name)
+        } else {
+            format!("the scores are {}", listing(scores.iter().map(|score| score.name.as_str())))
+        };
+        return Err(Error::invalid(format!("the column `{column}` is not a score")).hint(hint));
     }
     Ok(())
 }
 
-/// Refuses to put outcomes or reasons into a column that holds other values of the binding: stored rows would
-/// keep those.
+/// Refuses to move outcomes or reasons into a column that the binding has used for something else, such as a
+/// score. Stored rows would keep the old values, which would then pass for outcomes or reasons.
 fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
     let check = |what: &str, column_of: fn(&BindingSpec) -> Option<&String>| {
-        let moved = column_of(after).filter(|column| column_of(before) != Some(*column));
-        match moved.filter(|column| before.columns().any(|written| written == *column)) {
-            Some(column) => Err(Error::conflict(format!(
+        if let Some(column) = column_of(after)
+            && column_of(before) != Some(column)
+            && before.columns().any(|written| written == column)
+        {
+            return Err(Error::conflict(format!(
                 "stored rows have other values in the column `{column}`, not {what}"
             ))
-            .hint(format!("declare another score column for the {what}"))),
-            None => Ok(()),
+            .hint(format!("declare another score column for the {what}")));
         }
+        Ok(())
     };
+
     check("outcomes", |spec| Some(&spec.decision.as_ref()?.column))?;
     check("reasons", |spec| Some(&spec.reasons.as_ref()?.column))
 }
 
-/// Checks that no other binding writes to the same score columns.
+/// Checks that no other binding writes to the same score columns, and that the map may have another binding.
 fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> Result<()> {
     let others = || catalog.bindings_of(*map).filter(|other| other.name != *name);
     for other in others() {
@@ -178,14 +208,18 @@ fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> 
             ));
         }
     }
-    match others().count() {
-        count if count < MAX_BINDINGS_OF_A_MAP => Ok(()),
-        count => {
-            Err(Error::conflict(format!("the map `{}` has {count} bindings already, the limit", spec.map)))
-        }
+
+    let count = others().count();
+    if count >= MAX_BINDINGS_OF_A_MAP {
+        return Err(Error::conflict(format!(
+            "the map `{}` has {count} bindings already, the limit",
+            spec.map
+        )));
     }
+    Ok(())
 }
 
+/// Deletes a binding with its reference data for drift, and fails the jobs that worked under it.
 pub(crate) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.binding(name)?.id;
     catalog.stored.bindings.remove(name);

@@ -1,4 +1,8 @@
-//! The steps between the stages of an erasure, and its repeats (protocol rule 95).
+//! The catalog's part in an erasure, the job that removes all data of some entities (protocol rule 95).
+//!
+//! The partitions do the work, in the four [`STAGES`]: they remove the entities' rows, then their window
+//! states, then the copies of their values in other rows, and finally the nodes purge their logs. `jobs`
+//! calls [`end_stage`] between two stages, and `job_start` uses [`twin`] to recognize a repeated request.
 
 use std::sync::Arc;
 
@@ -13,19 +17,23 @@ use crate::{
     state::Catalog,
 };
 
+/// The stages of every erasure, in order.
 pub(super) const STAGES: [JobStage; 4] =
     [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];
 
-/// The erasure of exactly these entities that is still removing rows. A repeat joins it unchanged, so that
-/// retries cannot delay it.
+/// Finds an erasure of exactly these entities that is still removing rows. A repeated request joins that job
+/// unchanged, so that retries cannot delay it.
 pub(super) fn twin(catalog: &Catalog, map: MapId, subjects: &Subjects) -> Option<JobId> {
-    let mut running = catalog
+    let mut removing_rows = catalog
         .jobs()
         .filter(|job| job.map == map && job.state == JobState::Running && job.stage == STAGES[0]);
-    running.find(|job| job.erasure().is_some_and(|erasure| erasure.subjects == *subjects)).map(|job| job.id)
+    let twin =
+        removing_rows.find(|job| job.erasure().is_some_and(|erasure| erasure.subjects == *subjects))?;
+    Some(twin.id)
 }
 
 impl Erasure {
+    /// Adds the number of items that a stage has erased to the counts of the erasure.
     pub(super) fn count(&mut self, stage: JobStage, done: u64) {
         match stage {
             JobStage::EraseRows => self.counts.rows += done,
@@ -36,8 +44,8 @@ impl Erasure {
     }
 }
 
-/// Records the counts of a stage that all partitions have finished, and prepares the next. Returns whether
-/// they must cut over.
+/// Records the counts of a stage that all partitions have finished, and prepares the next stage. Returns
+/// whether the catalog's version must increase, so that the partitions learn of the change.
 pub(super) fn end_stage(
     catalog: &mut Catalog,
     id: JobId,
@@ -46,17 +54,26 @@ pub(super) fn end_stage(
     at: Timestamp,
 ) -> Result<bool> {
     let map = catalog.job(id)?.map;
-    let purge = (stage == JobStage::EraseCopies).then(|| catalog.begin_purge(map));
+    // Once the copies are cleared, only logs and snapshots still have the erased values.
+    let purge = if stage == JobStage::EraseCopies { Some(catalog.begin_purge(map)) } else { None };
+
     let JobTask::Erase(erasure) = &mut job_mut(catalog, id)?.task else { return Ok(false) };
     erasure.count(stage, tally.done);
     if let Some(purge) = purge {
-        (erasure.counts.later_rows, erasure.purge) = (tally.later, purge);
-    } else if stage == JobStage::EraseRows
-        && let Some(map) = catalog.stored.maps.get_mut(&map).filter(|_| !Mutant::ReplaysErasedRows.is_on())
+        erasure.counts.later_rows = tally.later;
+        erasure.purge = purge;
+    }
+
+    // Another job may have read the rows before they were removed, and would write their values back.
+    // `erasures` is a fencing token: partitions refuse the results of a job that knows an older value.
+    if stage == JobStage::EraseRows
+        && let Some(map) = catalog.stored.maps.get_mut(&map)
+        && !Mutant::ReplaysErasedRows.is_on()
     {
         let map = Arc::make_mut(map);
         map.erasures = map.erasures.wrapping_add(1);
         map.erased_at = map.erased_at.max(Some(at));
     }
+
     Ok(stage != JobStage::EraseWindows)
 }

@@ -1,4 +1,12 @@
-//! Failover: a node leaves all its partitions at once, and backups are promoted.
+//! Failover: one command takes a failed or restarted node out of all its partitions, and promotes other
+//! replicas where it was the primary.
+//!
+//! Only a replica with every committed entry may be promoted. That is a member of the in-sync set or, if the
+//! set is empty, an *eligible* replica: one that was removed when too few were left to commit anything.
+//!
+//! The [`Cause`] decides what happens to a partition whose last copy is on the node. A silent node may come
+//! back with its rows, so the partition is only unavailable. It is lost once the node is known to have
+//! restarted without them (protocol rule 6).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +33,8 @@ pub(super) enum Cause<'a> {
     Unresponsive,
     /// It has restarted, and its rows are lost.
     Restarted,
-    /// It has restarted, and found this on its disk. It stays where its replica is complete.
+    /// It has restarted, and found these replicas on its disk. It keeps its role where its replica is
+    /// complete.
     Recovered(&'a Inventory),
 }
 
@@ -36,21 +45,25 @@ pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
     let min_in_sync = usize::from(catalog.min_in_sync);
     let up = catalog.up();
     let staying = catalog.staying();
+
+    // Remove the node. Count the primaries that remain on each node, and collect the partitions that need a
+    // new one, each with its candidates.
     let mut orphaned = Vec::new();
     let mut candidates = Vec::new();
     let mut primaries: BTreeMap<NodeId, usize> = BTreeMap::new();
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for (partition, configuration) in configurations.iter_mut().enumerate() {
-        let left = match cause {
+        let changed = match cause {
             Cause::Unresponsive => remove_unresponsive(configuration, node, min_in_sync, is_durable),
             Cause::Recovered(found) => {
                 recovery::restart(configuration, node, found.of(PartitionId(partition as u16)))
             }
             Cause::Restarted => remove_restarted(configuration, node),
         };
-        if left {
+        if changed {
             configuration.begin_epoch();
         }
+
         if let Some(primary) = configuration.primary_node() {
             *primaries.entry(primary).or_default() += 1;
         } else if configuration.replicas().next().is_some() {
@@ -58,6 +71,7 @@ pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
             candidates.push(successors(configuration, &up, &staying));
         }
     }
+
     let chosen = share(&mut primaries, &candidates);
     for (partition, successor) in orphaned.into_iter().zip(chosen) {
         if let Some(successor) = successor {
@@ -73,42 +87,47 @@ fn remove_unresponsive(
     min_in_sync: usize,
     is_durable: bool,
 ) -> bool {
-    let learners = configuration.learners.len();
+    let learner_count = configuration.learners.len();
     configuration.learners.retain(|learner| learner.node != node);
-    let left = configuration.learners.len() != learners;
+    let was_learner = configuration.learners.len() != learner_count;
+
+    let Some(replica) = configuration.in_sync.iter().find(|replica| replica.node == node).copied() else {
+        return was_learner;
+    };
+
     // The only in-sync replica stays: no other one is known to have all rows.
-    let in_sync = configuration.in_sync.iter().find(|replica| replica.node == node);
-    match in_sync.copied() {
-        Some(_) if configuration.in_sync.len() == 1 && Mutant::SilentIsLost.is_on() => {
+    if configuration.in_sync.len() == 1 {
+        if Mutant::SilentIsLost.is_on() {
             configuration.lose();
-            true
+            return true;
         }
-        Some(replica) if configuration.in_sync.len() > 1 => {
-            configuration.take_out(replica.join, min_in_sync);
-            if is_durable {
-                configuration.remember(node);
-            }
-            true
-        }
-        _ => left,
+        return was_learner;
     }
+
+    configuration.take_out(replica.join, min_in_sync);
+    if is_durable {
+        // The node keeps its copy on disk, as a former holder.
+        configuration.remember(node);
+    }
+    true
 }
 
-/// Removes a restarted node. Returns whether anything changed.
+/// Removes a node that has restarted without its rows. Returns whether anything changed.
 fn remove_restarted(configuration: &mut Configuration, node: NodeId) -> bool {
     let is_sole = configuration.sole_node() == Some(node);
     let fault = if is_sole { Mutant::LostIsEmpty } else { Mutant::CountsRestarted };
     if fault.is_on() {
         return false;
     }
-    let held = configuration.replica_at(node).is_some() || configuration.former_holder(node).is_some();
+
+    let had_copy = configuration.replica_at(node).is_some() || configuration.former_holder(node).is_some();
     configuration.remove_node(node);
     configuration.forget(node);
-    held
+    had_copy
 }
 
-/// The candidates for the primary's role: in-sync replicas, or else eligible ones. Among these, nodes that
-/// are up and not draining are preferred, then nodes that are up.
+/// The candidates for the primary's role: in-sync replicas, or else eligible ones. Among these, the nodes in
+/// `staying` (up, not draining and without a fault) are preferred, then those that are `up`.
 fn successors(
     configuration: &Configuration,
     up: &BTreeSet<NodeId>,
@@ -117,9 +136,13 @@ fn successors(
     let Configuration { in_sync, eligible, .. } = configuration;
     let replicas: &[Replica] = if in_sync.is_empty() { eligible } else { in_sync };
     let all: Vec<NodeId> = replicas.iter().map(|replica| replica.node).collect();
-    let among = |nodes: &BTreeSet<NodeId>| {
+
+    let preferred = if Mutant::PromotesDraining.is_on() { up } else { staying };
+    for nodes in [preferred, up] {
         let found: Vec<NodeId> = all.iter().copied().filter(|node| nodes.contains(node)).collect();
-        (!found.is_empty()).then_some(found)
-    };
-    among(if Mutant::PromotesDraining.is_on() { up } else { staying }).or_else(|| among(up)).unwrap_or(all)
+        if !found.is_empty() {
+            return found;
+        }
+    }
+    all
 }

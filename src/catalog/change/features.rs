@@ -1,5 +1,9 @@
-//! The evolution of a map's rolling features: they are added and retired, and never changed (protocol rules
-//! 36 and 52).
+//! The evolution of a map's rolling features, the aggregates over the earlier events of a row's entity.
+//!
+//! Stored rows and window states hold the values of a feature, so its definition never changes. A feature
+//! that a new file lacks is *retired*: it keeps its place in the list and its column, and is no longer
+//! computed. If a later file has it again, it is *revived* as a new item at the end of the list (protocol
+//! rules 36 and 52).
 
 use embergrid_base::row::{
     Schema,
@@ -7,37 +11,49 @@ use embergrid_base::row::{
 };
 use embergrid_types::{Error, Result, SchemaId, cold_sort_by_key};
 
-/// The most features that a map has ever had. Each retired one takes a byte or two of every window state and
-/// event.
+/// The most features that a map may have over its lifetime. Each retired one still takes a byte or two of
+/// every window state and event.
 const MAX_EVER_ADDED: usize = 4 * MAX_FEATURES;
 
-/// The features after a file: those that it lacks are retired, and its new ones appended. `next` is the id of
-/// the next schema.
+/// Merges the `[rolling]` table of a file into the present one: features that the file lacks are retired, and
+/// its new ones are appended. `next` is the id of the next schema, which dates the features that are revived.
 pub(super) fn evolve(
     present: Option<&Rolling>,
-    asked: Option<&Rolling>,
+    requested: Option<&Rolling>,
     next: SchemaId,
 ) -> Result<Option<Rolling>> {
-    let Some(present) = present else { return Ok(asked.cloned()) };
-    let none = Rolling { features: Vec::new(), ..present.clone() };
-    let asked = asked.unwrap_or(&none);
-    if asked.time != present.time {
+    let Some(present) = present else { return Ok(requested.cloned()) };
+
+    // A file without `[rolling]` retires all features, and keeps the settings.
+    let without_features = Rolling { features: Vec::new(), ..present.clone() };
+    let requested = requested.unwrap_or(&without_features);
+    if requested.time != present.time {
         return Err(Error::conflict(format!(
             "[rolling] has the time `{}`, which cannot change",
             present.time
         ))
         .hint(super::maps::KEEP_HINT));
     }
-    Ok(Some(Rolling { features: evolve_list(&present.features, &asked.features, next)?, ..asked.clone() }))
+
+    let features = evolve_list(&present.features, &requested.features, next)?;
+    Ok(Some(Rolling { features, ..requested.clone() }))
 }
 
-/// The same for the features of one entity.
-pub(super) fn evolve_list(present: &[Feature], asked: &[Feature], next: SchemaId) -> Result<Vec<Feature>> {
+/// Merges the features of one entity, which is the map's own or that of a section of its context.
+pub(super) fn evolve_list(
+    present: &[Feature],
+    requested: &[Feature],
+    next: SchemaId,
+) -> Result<Vec<Feature>> {
     let mut features = present.to_vec();
     for feature in &mut features {
-        feature.is_retired |= asked.iter().all(|kept| kept.name != feature.name);
+        if requested.iter().all(|kept| kept.name != feature.name) {
+            feature.is_retired = true;
+        }
     }
-    for feature in asked {
+
+    for feature in requested {
+        // A feature that was revived is listed several times, and the last item is the current one.
         match present.iter().rfind(|known| known.name == feature.name) {
             None => features.push(feature.clone()),
             Some(known) if !known.is_defined_as(feature) => return Err(redefined(known)),
@@ -47,6 +63,7 @@ pub(super) fn evolve_list(present: &[Feature], asked: &[Feature], next: SchemaId
             Some(_) => {}
         }
     }
+
     if features.len() > MAX_EVER_ADDED {
         return Err(Error::invalid(format!(
             "it may have {MAX_EVER_ADDED} rolling features, retired ones included"
@@ -61,13 +78,14 @@ fn redefined(known: &Feature) -> Error {
         .hint("stored rows may hold its values: give the new definition a new name")
 }
 
-/// The columns of a file, with the features and scores that the grid has filled and the file lacks.
-pub(super) fn with_generated_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
+/// Completes the schema of a file with the generated columns (features and scores) that the map has and the
+/// file omits. Such columns stay in the schema when their definition is gone.
+pub(super) fn with_generated_columns(requested: &Schema, present: &Schema) -> Result<Schema> {
     let omitted = present
         .columns()
         .iter()
-        .filter(|column| column.is_generated() && asked.column(&column.name).is_none());
-    let mut columns: Vec<_> = asked.columns().iter().chain(omitted).cloned().collect();
+        .filter(|column| column.is_generated() && requested.column(&column.name).is_none());
+    let mut columns: Vec<_> = requested.columns().iter().chain(omitted).cloned().collect();
     cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_derived));
-    Schema::new(asked.id(), columns)
+    Schema::new(requested.id(), columns)
 }

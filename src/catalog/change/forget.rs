@@ -1,4 +1,7 @@
-//! Removes a member that is gone for good.
+//! Removes a member that is gone for good, at an operator's request.
+//!
+//! The cluster then stops counting on the copies of partitions that the node has on its disk. Most of this
+//! file therefore refuses the request where those copies may have writes that no other node has.
 
 use std::sync::Arc;
 
@@ -11,23 +14,29 @@ use crate::{
     state::Catalog,
 };
 
+/// Removes a node from the members and from all partitions. `force` skips [`check_compared`].
 pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     check(catalog, node)?;
     if !force {
         check_compared(catalog, node)?;
     }
-    for held in Arc::make_mut(&mut catalog.configurations).iter_mut().filter(|held| has_copy(held, node)) {
-        held.remove_node(node);
-        held.forget(node);
-        held.begin_epoch();
+
+    for held in Arc::make_mut(&mut catalog.configurations) {
+        if has_copy(held, node) {
+            held.remove_node(node);
+            held.forget(node);
+            held.begin_epoch();
+        }
     }
+
     catalog.restart.take_if(|restart| restart.node == node);
     catalog.members.remove(&node);
     bump_placement(catalog);
     Ok((Response::Node { changed: true }, false))
 }
 
-/// Refuses a node that is up, or that has a copy of a partition which no other node serves.
+/// Refuses a node that is up, that has a diverged copy (one with committed writes that the others lack), or
+/// that has a copy of a partition which no other node serves.
 fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
     let member = catalog
         .member(node)
@@ -37,26 +46,29 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
         return Err(Error::conflict(format!("the node `{name}` ({node}) is up"))
             .hint("drain it with `embergrid cluster drain`, and stop it first"));
     }
-    if catalog
-        .configurations
-        .iter()
-        .any(|held| held.former_holder(node).is_some_and(FormerHolder::has_diverged))
-    {
+
+    let has_diverged =
+        |held: &Configuration| held.former_holder(node).is_some_and(FormerHolder::has_diverged);
+    if catalog.configurations.iter().any(has_diverged) {
         return Err(Error::conflict(format!("the node `{name}` ({node}) has writes that the others lack"))
             .hint("see `embergrid cluster status`, and choose with `embergrid cluster resolve`"));
     }
-    let is_last = |held: &&Configuration| has_copy(held, node) && !catalog.has_primary_up(held);
-    match catalog.configurations.iter().filter(is_last).count() {
-        0 => Ok(()),
-        last => Err(Error::conflict(format!(
+
+    let may_be_last = |held: &&Configuration| has_copy(held, node) && !catalog.has_primary_up(held);
+    let last = catalog.configurations.iter().filter(may_be_last).count();
+    if last > 0 {
+        return Err(Error::conflict(format!(
             "the node `{name}` ({node}) may have the last copy of {last} partitions"
         ))
-        .hint("start it again, or give those rows up with `embergrid cluster reset-lost --unavailable`")),
+        .hint("start it again, or give those rows up with `embergrid cluster reset-lost --unavailable`"));
     }
+    Ok(())
 }
 
-/// Refuses a node without which restarted partitions have gone on: only its copies can show that theirs were
-/// old.
+/// Refuses a node whose copies have not been compared with those of partitions that restarted from disk.
+///
+/// The other nodes may have restarted from old copies of their data directories, and only this node's copies
+/// can show that (protocol rule 46).
 fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
     if catalog.configurations.iter().any(|held| held.needs_copy_of(node)) {
         return Err(Error::conflict(format!(
@@ -66,15 +78,19 @@ fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
             "start it again; or add `--force` to serve the stale copies, which may lack acknowledged writes",
         ));
     }
-    match catalog.configurations.iter().filter(|held| held.protects_copy(node)).count() {
-        0 => Ok(()),
-        count => Err(Error::conflict(format!(
-            "{count} partitions have restarted without a comparison with the copies of the node {node}, which may be newer"
+
+    let count = catalog.configurations.iter().filter(|held| held.protects_copy(node)).count();
+    if count > 0 {
+        return Err(Error::conflict(format!(
+            "{count} partitions have restarted without a comparison with the copies of the node {node}, \
+             which may be newer"
         ))
-        .hint("start it again; or add `--force`, if no data directory was restored from a copy")),
+        .hint("start it again; or add `--force`, if no data directory was restored from a copy"));
     }
+    Ok(())
 }
 
+/// Whether the node has a replica of the partition in any role, or keeps an older copy on disk.
 fn has_copy(held: &Configuration, node: NodeId) -> bool {
     held.replica_at(node).is_some() || held.former_holder(node).is_some()
 }

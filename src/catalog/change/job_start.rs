@@ -1,4 +1,9 @@
-//! The start of a job: the checks and the stages of each kind.
+//! Starts jobs: computations over the stored rows of a map, such as scoring, an update or a backfill.
+//!
+//! [`start`] runs the checks for the kind of job, and chooses its *stages*, each of which is one pass over
+//! all partitions. A request that repeats an unfinished job is answered with that job or refused, depending
+//! on the kind. The number of jobs is limited, and old ones are removed. `jobs` handles everything after the
+//! start.
 
 use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
 
@@ -21,20 +26,33 @@ use crate::{
     state::Catalog,
 };
 
+/// Starts a job, or answers with an existing one that serves the request.
 pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     let map = catalog.map(&new.map)?.clone();
     map.check_writable()?;
-    let is_repeat = |job: &&Arc<Job>| (job.map, job.request_id) == (map.id, new.request_id);
-    if let Some(first) = new.request_id.and_then(|_| catalog.jobs.values().find(is_repeat)) {
+
+    // A client's retry has the same request id, and gets the job that its first attempt has started.
+    if new.request_id.is_some()
+        && let Some(first) =
+            catalog.jobs.values().find(|job| job.map == map.id && job.request_id == new.request_id)
+    {
         return jobs::answer(first.id, first.state);
     }
+
     let condition = new.condition.as_deref().unwrap_or("TRUE");
     check_length("condition", condition)?;
+
     match &mut new.task {
         JobTask::Score { binding, includes_decided } => {
             if *includes_decided && map.is_event_map() {
-                return Err(Error::invalid(format!("the events of `{}` keep the scores that they were decided on", map.name))
-                    .hint("leave out `--include-decided`; to score them with another model, give that a binding and a column of its own, or run a backtest"));
+                return Err(Error::invalid(format!(
+                    "the events of `{}` keep the scores that they were decided on",
+                    map.name
+                ))
+                .hint(
+                    "leave out `--include-decided`; to score them with another model, give that a binding \
+                     and a column of its own, or run a backtest",
+                ));
             }
             let binding = check_scoring(catalog, &map, binding)?;
             add(catalog, new, &[JobStage::Score], Some(binding))
@@ -60,8 +78,10 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
     }
 }
 
-/// Each class of jobs has limits of its own. Any reader may start backtests, and must not displace the jobs
-/// of administrators. Nor must the verifications that a schedule starts.
+/// Whether two jobs count towards the same limits.
+///
+/// Backtests, erasures and verifications each form a class, and all other jobs share one. Any reader may
+/// start backtests, and a schedule starts verifications, so neither may displace the jobs of administrators.
 fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
     let class = |task: &JobTask| match task {
         JobTask::Backtest { .. } | JobTask::Erase(_) | JobTask::Verify { .. } => Some(discriminant(task)),
@@ -70,11 +90,12 @@ fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
     class(one) == class(other)
 }
 
+/// Checks the limits on unfinished jobs in the class of a new one.
 fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
     let alike = || active(catalog).filter(|job| is_same_class(&job.task, &new.task));
     match new.task {
-        // An erasure must not wait for the users of other maps, and spends most of its time waiting for a
-        // purge.
+        // Erasures are limited for each map only. An erasure must not wait for the users of other maps, and
+        // spends most of its time waiting for a purge.
         JobTask::Erase(_) => {
             let own = alike().filter(|job| job.map_name == new.map).count();
             return check_limit("unfinished erasures of this map", own, MAX_JOBS);
@@ -88,9 +109,11 @@ fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
     check_limit("unfinished jobs", alike().count(), MAX_RUNNING_JOBS)
 }
 
+/// Stores a new running job, at the first of its `stages`. `binding` is the definition that it scores with.
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
     check_limits(catalog, &new)
         .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
+
     let id = JobId(take(&mut catalog.next.job, "job")?);
     let map = catalog.map(&new.map)?;
     let job = Job {
@@ -125,6 +148,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         ran_ms: 0,
         since: Some(new.at),
     };
+
     remove_old_jobs(catalog, &job);
     catalog.jobs.insert(id, Arc::new(job));
     jobs::entered(catalog, id)
@@ -132,9 +156,11 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
 
 /// Removes the oldest ended jobs of a new job's class, so that their number stays bounded.
 fn remove_old_jobs(catalog: &mut Catalog, new: &Job) {
-    let mut ended = Vec::from_iter(
-        catalog.jobs.values().filter(|old| old.state.is_over() && is_same_class(&old.task, &new.task)),
-    );
+    let mut ended: Vec<_> = catalog
+        .jobs
+        .values()
+        .filter(|old| old.state.is_over() && is_same_class(&old.task, &new.task))
+        .collect();
     let mut limit = MAX_JOBS;
 
     // The metrics and the schedule of a map rest on its last verification, so those of other maps must not
@@ -144,22 +170,22 @@ fn remove_old_jobs(catalog: &mut Catalog, new: &Job) {
         limit = MAX_VERIFICATIONS_OF_A_MAP;
     }
 
-    let surplus = Vec::from_iter(ended.iter().rev().skip(limit - 1).map(|old| old.id));
+    // Keep the newest ones, and leave one place for the new job.
+    let surplus: Vec<JobId> = ended.iter().rev().skip(limit - 1).map(|old| old.id).collect();
     for old in surplus {
         catalog.jobs.remove(&old);
     }
 }
 
 fn check_length(what: &str, text: &str) -> Result<()> {
-    match text.len() {
-        ..=MAX_CONDITION_BYTES => Ok(()),
-        bytes => {
-            Err(Error::invalid(format!("the {what} has {bytes} bytes, more than {MAX_CONDITION_BYTES}")))
-        }
+    let bytes = text.len();
+    if bytes > MAX_CONDITION_BYTES {
+        return Err(Error::invalid(format!("the {what} has {bytes} bytes, more than {MAX_CONDITION_BYTES}")));
     }
+    Ok(())
 }
 
-/// The error for a new job that conflicts with an unfinished one.
+/// The error for a new job that conflicts with an unfinished one. `does` says what the other job is doing.
 fn conflict(other: &Job, does: String) -> Error {
     Error::conflict(format!("job {} {does}", other.id)).hint(match other.state {
         JobState::Paused => "resume it: `embergrid job resume`, or cancel it: `embergrid job cancel`",
@@ -167,6 +193,7 @@ fn conflict(other: &Job, does: String) -> Error {
     })
 }
 
+/// Checks that the binding `name` can score the map, and that no job does so already. Returns its id.
 fn check_scoring(catalog: &Catalog, map: &Map, name: &str) -> Result<BindingId> {
     let binding = catalog.binding(name)?;
     if binding.map != map.id {
@@ -176,13 +203,22 @@ fn check_scoring(catalog: &Catalog, map: &Map, name: &str) -> Result<BindingId> 
         return Err(Error::invalid(format!("the binding `{name}` has no model to score with"))
             .hint("a job makes no decisions: only writes do"));
     }
-    let twin = active(catalog).find(|job| (job.stage, job.binding) == (JobStage::Score, Some(binding.id)));
-    let Some(twin) = twin else { return Ok(binding.id) };
-    Err(conflict(twin, format!("scores `{}` under `{name}` already: it is {}", map.name, twin.state)))
+
+    if let Some(twin) =
+        active(catalog).find(|job| job.stage == JobStage::Score && job.binding == Some(binding.id))
+    {
+        return Err(conflict(
+            twin,
+            format!("scores `{}` under `{name}` already: it is {}", map.name, twin.state),
+        ));
+    }
+    Ok(binding.id)
 }
 
-/// Pins the version of a processor. An update that equals an unfinished one is refused: it is most likely a
-/// retry, and would update each row twice.
+/// Checks an update, and pins the version of its processor if it calls one.
+///
+/// An update that equals an unfinished one is refused: it is most likely a retry, and would update each row
+/// twice.
 fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition: &str) -> Result<()> {
     match update {
         RowUpdate::Set(text) => check_length("update", text)?,
@@ -191,13 +227,19 @@ fn check_update(catalog: &Catalog, map: &Map, update: &mut RowUpdate, condition:
             Arc::make_mut(call).processor = catalog.processors().select(&call.processor)?.to_string();
         }
     }
-    let twin = active(catalog).find(|job| job.map == map.id && makes_update(job, update, condition));
-    let Some(twin) = twin else { return Ok(()) };
-    Err(conflict(twin, format!("makes this update of `{}` already: it is {}", map.name, twin.state)))
+
+    if let Some(twin) = active(catalog).find(|job| job.map == map.id && makes_update(job, update, condition))
+    {
+        return Err(conflict(
+            twin,
+            format!("makes this update of `{}` already: it is {}", map.name, twin.state),
+        ));
+    }
+    Ok(())
 }
 
-/// Compares two updates, apart from their users, their mode, the versions of their processor and the spelling
-/// of their SQL.
+/// Whether `job` makes the same update under the same condition. Users, modes, versions of the processor and
+/// the spelling of SQL are ignored.
 fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
     let JobTask::Update { update: other, .. } = &job.task else { return false };
     let is_same = match (update, other) {
@@ -210,50 +252,70 @@ fn makes_update(job: &Job, update: &RowUpdate, condition: &str) -> bool {
     is_same && is_same_sql(condition, job.condition.as_deref().unwrap_or("TRUE"))
 }
 
-/// An unfinished backfill of the map is the answer if it does all that is asked for, and is taken over
-/// otherwise.
-fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: bool, new: NewJob) -> Change {
-    if confirms && map.rolling.is_none() {
+/// Starts a backfill, which computes added columns for the rows that are already stored. `requested` names
+/// those columns, and `requests_recompute` asks to replace the windows of all rows as well.
+///
+/// A map has one backfill at a time. An unfinished one is the answer if it does all that is requested.
+/// Otherwise the new job takes over its work.
+fn start_backfill(
+    catalog: &mut Catalog,
+    map: &Map,
+    requested: &[String],
+    requests_recompute: bool,
+    new: NewJob,
+) -> Change {
+    if requests_recompute && map.rolling.is_none() {
         return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
     }
+
+    // The work to do is the union of the request and the unfinished backfill.
     let earlier = active(catalog).find(|job| job.map == map.id && job.is_backfill()).cloned();
     let (begun, recompute) = match earlier.as_ref().map(|job| &job.task) {
-        Some(JobTask::Backfill { features, recompute }) => (&features[..], *recompute || confirms),
-        _ => (&[][..], confirms),
+        Some(JobTask::Backfill { features, recompute }) => (&features[..], *recompute || requests_recompute),
+        _ => (&[][..], requests_recompute),
     };
+    let has_context = !map.enrichment.sections.is_empty();
+
+    // A request without features means to join the backfill under way. If that has ended since the request
+    // was made, the job computes all columns that were added after the map was created.
     let mut features = map.features_added(None);
-    // A request without features joins the backfill under way, which may have ended since the request was
-    // made.
-    let joins_too_late =
-        asked.is_empty() && earlier.is_none() && !recompute && map.enrichment.sections.is_empty();
-    features.retain(|name| joins_too_late || asked.contains(name) || begun.contains(name));
+    let joins_too_late = requested.is_empty() && earlier.is_none() && !recompute && !has_context;
+    if !joins_too_late {
+        features.retain(|name| requested.contains(name) || begun.contains(name));
+    }
+
+    // Every backfill has the stage `Seed`. Windows and context also need a `Replay` of the stored events.
     let mut rolling = map.rolling.iter().flat_map(|rolling| rolling.active());
-    let replays = recompute
-        || rolling.any(|feature| features.contains(&feature.name))
-        || !map.enrichment.sections.is_empty();
+    let replays = recompute || rolling.any(|feature| features.contains(&feature.name)) || has_context;
     if features.is_empty() && !replays {
         return Err(Error::invalid(format!(
-            "the map `{}` has no rolling features or computed columns that were added after it, and no context",
+            "the map `{}` has no rolling features or computed columns that were added after it, and no \
+             context",
             map.name
         ))
         .hint("add them to its spec, and run `embergrid apply`"));
     }
     let stages: &[_] = if replays { &[JobStage::Seed, JobStage::Replay] } else { &[JobStage::Seed] };
+
     if let Some(job) = &earlier {
-        // Features that are asked for may have been retired and added again, so they need a job of their own.
-        let is_covered = asked.is_empty() && job.stages == stages && job.recomputes() == recompute;
-        if is_covered && map.enrichment.sections.is_empty() && !recompute {
+        // Features that are requested by name may have been retired and added again since the earlier job
+        // began, so they need a job of their own.
+        let is_covered = requested.is_empty() && job.stages == stages && job.recomputes() == recompute;
+        if is_covered && !has_context && !recompute {
             // Without context, rows that were loaded meanwhile need no replay.
             return jobs::answer(job.id, job.state);
         }
+        // An equal level means that the map has gained no column of its enrichment since the job began.
         if is_covered && job.level == map.level() {
             return join(jobs::job_mut(catalog, job.id)?, new.rows);
         }
-        if job.state == JobState::Paused && recompute && !confirms {
+        // Taking over would resume a paused recomputation, which this request has not asked for.
+        if job.state == JobState::Paused && recompute && !requests_recompute {
             let does = format!("recomputes the windows of `{}` and is paused", map.name);
             return Err(conflict(job, does + ": a new backfill would go on with that"));
         }
     }
+
     let started =
         add(catalog, NewJob { task: JobTask::Backfill { features, recompute }, ..new }, stages, None)?;
     let earlier = earlier.map(|job| job.id);
@@ -261,7 +323,11 @@ fn start_backfill(catalog: &mut Catalog, map: &Map, asked: &[String], confirms: 
     Ok(started)
 }
 
-/// A map has one rebuild at a time: an earlier one could swap in what it has read before a correction.
+/// Starts a job that computes live window states again from the rows. `ids` selects the states: the map's own
+/// id stands for those of its own entity, and any other for those of a section of its context.
+///
+/// A map has one rebuild at a time. Otherwise the earlier one could swap in states from rows that it has read
+/// before they were corrected.
 fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -> Change {
     if ids.is_empty() || ids.iter().any(|id| id.owner() != map.id) {
         return Err(Error::conflict(format!("the map `{}` has changed during the request", map.name))
@@ -273,12 +339,18 @@ fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -
             format!("rebuilds windows of `{}` already: it is {}", map.name, twin.state),
         ));
     }
-    let context = ids.iter().any(|id| *id != map.id).then_some(JobStage::RebuildContext);
-    let stages =
-        Vec::from_iter(context.into_iter().chain(ids.contains(&map.id).then_some(JobStage::RebuildRolling)));
+
+    let mut stages = Vec::new();
+    if ids.iter().any(|id| *id != map.id) {
+        stages.push(JobStage::RebuildContext);
+    }
+    if ids.contains(&map.id) {
+        stages.push(JobStage::RebuildRolling);
+    }
     add(catalog, new, &stages, None)
 }
 
+/// Starts a job that compares stored features and live window states with recomputed ones.
 fn start_verification(catalog: &mut Catalog, map: &Map, new: NewJob) -> Change {
     if map.features().next().is_none() {
         return Err(Error::invalid(format!("the map `{}` has no windows to verify", map.name))

@@ -1,5 +1,13 @@
-//! Jobs after their start: pause, resume, cancel, progress. The commands carry the time, so that applying
-//! them is deterministic.
+//! Jobs after their start: pause, resume, cancel and progress.
+//!
+//! A job works through the stored rows of a map in *stages*. The nodes report each partition that they have
+//! finished, and the stage ends when all partitions are reported. Each pass over the partitions is a numbered
+//! *round*. A new round begins with the next stage, or when work must be repeated, and reports from earlier
+//! rounds are then ignored.
+//!
+//! Most changes raise only the version of the jobs. Update jobs are the exception: partitions must know
+//! whether such a job runs, so its changes of state raise the catalog's version too. The commands carry the
+//! time, so that applying them is deterministic.
 
 use std::sync::Arc;
 
@@ -15,16 +23,22 @@ use crate::{
     state::Catalog,
 };
 
-/// Restarts the jobs whose finished work a new generation of a partition may have undone. An update has lost
-/// its positions with the rows, so none is updated twice (protocol rule 83). A rebuild may have read rows
-/// that are gone (rule 91), and erased rows may be back (rule 95).
+/// Restarts the jobs whose finished work may be undone, because a partition has lost writes and begun a new
+/// generation.
+///
+/// - An update has lost its positions together with the rows, so no row is updated twice (protocol rule 83).
+/// - A rebuild may have read rows that are gone (rule 91).
+/// - The rows that an erasure has removed may be back (rule 95).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
     let generations = sum_of_generations(catalog);
     let restarts = |job: &Job| job.is_update() || job.is_rebuild() || job.erasure().is_some();
     for job in jobs_mut(catalog, |job| restarts(job) && job.generations != generations) {
         next_round(job);
-        (job.stage, job.generations) = (job.stages[0], generations);
+        job.stage = job.stages[0];
+        job.generations = generations;
     }
+
+    // An erasure drops the hashes of its entities when its purge is enforced, and cannot start over then.
     let lacks_entities =
         |job: &Job| job.is_erasing() && job.erasure().is_some_and(|erasure| erasure.subjects.tags.is_empty());
     fail(
@@ -39,12 +53,14 @@ pub(super) fn sum_of_generations(catalog: &Catalog) -> u32 {
     catalog.configurations.iter().fold(0, |sum, held| sum.wrapping_add(held.generation.0))
 }
 
+/// Begins another pass over all partitions.
 pub(super) fn next_round(job: &mut Job) {
     job.round = job.round.wrapping_add(1);
     job.tally = JobTally::default();
     job.finished.clear();
 }
 
+/// The jobs that have not ended, including paused ones.
 pub(super) fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
     catalog.jobs.values().filter(|job| !job.state.is_over())
 }
@@ -59,7 +75,7 @@ pub(super) fn change(catalog: &mut Catalog, id: JobId, change: &JobChange, at: T
     }
 }
 
-/// Pauses a job. Of several errors, it keeps the first.
+/// Pauses a job. `reason` is the error that has stopped it, if any. Of several errors, the first is kept.
 fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: Timestamp) -> Change {
     let paused = set_state(catalog, id, JobState::Paused, at)?;
     if let Some(reason) = reason {
@@ -68,8 +84,9 @@ fn pause(catalog: &mut Catalog, id: JobId, reason: Option<&str>, at: Timestamp) 
     Ok(paused)
 }
 
-/// Shows why a running job makes no progress, until it finishes a partition. An update is paused: it must not
-/// change rows at a time that nobody has chosen.
+/// Records why a running job makes no progress. The reason is shown until the job finishes a partition.
+///
+/// An update is paused instead: it must not go on changing rows at a time that nobody has chosen.
 fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Change {
     let job = catalog.job(id)?;
     let state = job.state;
@@ -84,12 +101,15 @@ fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Chang
 
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
-    // A backtest or a verification leaves no rows half changed, and if paused would take the place of another
-    // for ever.
+    // Backtests and verifications fail instead. They leave no rows half changed, and a paused one would take
+    // the place of another for ever.
     fail(catalog, |job| (job.is_backtest() || job.is_verification()) && is_affected(job), reason);
+
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
+        job.state = JobState::Paused;
         // The command has no time, so the time since the last start or resume is not counted.
-        (job.state, job.since, job.pause_reason) = (JobState::Paused, None, Some(reason.to_owned()));
+        job.since = None;
+        job.pause_reason = Some(reason.to_owned());
     }
 }
 
@@ -105,16 +125,20 @@ fn resume(catalog: &mut Catalog, id: JobId, at: Timestamp, by: Option<UserId>) -
     set_state(catalog, id, JobState::Running, at)
 }
 
+/// Cancels a job. For a paused update, `tally` has the final counts, including those of unfinished
+/// partitions.
 fn cancel(catalog: &mut Catalog, id: JobId, tally: Option<JobTally>, at: Timestamp) -> Change {
     let job = catalog.job(id)?;
     if job.is_update() && !job.state.is_over() {
         let job = job_mut(catalog, id)?;
-        match tally.filter(|_| job.state == JobState::Paused) {
-            Some(tally) => job.tally = tally,
-            None => {
-                job.reason =
-                    Some("more rows may be updated than are counted: not all partitions have reported".into())
-            }
+        // The counts are final only while the job is paused. A running one may have updated more rows since.
+        if job.state == JobState::Paused
+            && let Some(tally) = tally
+        {
+            job.tally = tally;
+        } else {
+            job.reason =
+                Some("more rows may be updated than are counted: not all partitions have reported".into());
         }
     }
     set_state(catalog, id, JobState::Cancelled, at)
@@ -140,6 +164,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
             }
         }));
     }
+
     enter(job_mut(catalog, id)?, state, at);
     entered(catalog, id)
 }
@@ -151,31 +176,25 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     if parts.len() > partitions {
         return Err(Error::invalid(format!("{} partitions are reported of {partitions}", parts.len())));
     }
-    if let Some(stranger) = parts.iter().find(|part| usize::from(part.partition.0) >= partitions) {
-        return Err(Error::not_found(format!("there is no partition {}", stranger.partition)));
+    if let Some(unknown) = parts.iter().find(|part| usize::from(part.partition.0) >= partitions) {
+        return Err(Error::not_found(format!("there is no partition {}", unknown.partition)));
     }
+
     let job = catalog.job(id)?;
     if job.state.is_over() || job.round != round || parts.iter().all(|part| job.is_finished(part.partition)) {
         return answer(id, job.state);
     }
+
     let job = job_mut(catalog, id)?;
-    job.pause_reason.take_if(|_| job.state == JobState::Running);
-    for part in parts {
-        // A part has the findings of other partitions too, so they count even if another node has finished
-        // its own meanwhile.
-        job.findings.merge(&part.findings);
-        if job.finished.insert(part.partition) {
-            job.tally += part.tally;
-            job.result = job.result.take().or_else(|| part.result.clone());
-            job.changed_rows.extend_from_slice(&part.changed_rows);
-            job.horizons.merge(&part.horizons);
-            // A row error that made a partition fail replaces any earlier one, so that the job shows its
-            // cause.
-            job.refusal.take_if(|_| part.failure.is_some() && part.refusal.is_some());
-            job.refusal = job.refusal.take().or_else(|| part.refusal.as_deref().map(JobPart::truncated));
-            job.reason = job.reason.take().or_else(|| part.failure.as_deref().map(JobPart::truncated));
-        }
+    // A running job that finishes a partition is no longer stalled.
+    if job.state == JobState::Running {
+        job.pause_reason = None;
     }
+    for part in parts {
+        add_part(job, part);
+    }
+
+    // Ending a stage moves the job on and resets its tally, so note the old values first.
     let map = job.map;
     let level = job.level;
     let stage = job.stage;
@@ -183,43 +202,86 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     if job.finished.len() == partitions || job.reason.is_some() {
         end_stage(job, at);
     }
+
+    // Find out whether the partitions must learn of the change through a new catalog version.
     let state = job.state;
-    let is_seeded = stage == JobStage::Seed && job.stage != stage;
-    if job.erasure().is_some() && job.stage != stage {
-        return Ok((Response::Job { id, state }, super::erasures::end_stage(catalog, id, stage, tally, at)?));
+    let has_next_stage_begun = job.stage != stage;
+    let must_cut_over = if job.erasure().is_some() && has_next_stage_begun {
+        super::erasures::end_stage(catalog, id, stage, tally, at)?
+    } else if job.is_update() && state.is_over() {
+        true
+    } else if stage == JobStage::Seed && has_next_stage_begun {
+        let horizons = job.horizons.clone();
+        make_ready(catalog, map, level, &horizons)
+    } else {
+        false
+    };
+    Ok((Response::Job { id, state }, must_cut_over))
+}
+
+/// Adds the report of one partition to its job, unless that partition is finished already.
+fn add_part(job: &mut Job, part: &JobPart) {
+    // A part has the findings of other partitions too, so they count even if another node has finished the
+    // part's own partition meanwhile.
+    job.findings.merge(&part.findings);
+    if !job.finished.insert(part.partition) {
+        return;
     }
-    let has_update_ended = job.is_update() && state.is_over();
-    let horizons = job.horizons.clone();
-    Ok((
-        Response::Job { id, state },
-        has_update_ended || (is_seeded && make_ready(catalog, map, level, &horizons)),
-    ))
+
+    job.tally += part.tally;
+    if job.result.is_none() {
+        job.result = part.result.clone();
+    }
+    job.changed_rows.extend_from_slice(&part.changed_rows);
+    job.horizons.merge(&part.horizons);
+
+    // The job keeps its first row error. One that made a partition fail replaces it, so that the job shows
+    // the cause of its failure.
+    if let Some(refusal) = part.refusal.as_deref()
+        && (job.refusal.is_none() || part.failure.is_some())
+    {
+        job.refusal = Some(JobPart::truncated(refusal));
+    }
+    if job.reason.is_none() {
+        job.reason = part.failure.as_deref().map(JobPart::truncated);
+    }
 }
 
 /// Begins the next stage of a job, or ends the job.
 fn end_stage(job: &mut Job, at: Timestamp) {
+    // A stage that has refused rows and changed none fails the job. Scoring jobs, which have a binding, are
+    // exempt, and so are rebuilds and verifications.
     let changes_no_rows = job.is_rebuild() || job.is_verification();
-    if job.binding.is_none() && !changes_no_rows && job.tally.done == 0 && job.tally.refused > 0 {
-        let reason = match job.is_update() {
-            true => "it has refused rows, and has updated none",
-            false => {
-                "it has refused every row, and new rows may be refused too: take the feature out of the schema"
-            }
+    let has_only_refused = job.tally.done == 0 && job.tally.refused > 0;
+    if job.binding.is_none() && !changes_no_rows && has_only_refused {
+        let reason = if job.is_update() {
+            "it has refused rows, and has updated none"
+        } else {
+            "it has refused every row, and new rows may be refused too: take the feature out of the schema"
         };
         job.reason.get_or_insert_with(|| reason.to_owned());
     }
-    match job.stages.iter().skip_while(|stage| **stage != job.stage).nth(1) {
-        _ if job.reason.is_some() => enter(job, JobState::Failed, at),
+    if job.reason.is_some() {
+        enter(job, JobState::Failed, at);
+        return;
+    }
+
+    let next_stage = job.stages.iter().skip_while(|stage| **stage != job.stage).nth(1).copied();
+    match next_stage {
         None => enter(job, JobState::Done, at),
         Some(next) => {
-            (job.stage, job.refused_earlier) = (*next, job.refused());
+            job.refused_earlier = job.refused();
+            job.stage = next;
             next_round(job);
         }
     }
 }
 
-/// Lets new rows read the features of sections up to `level`, as far as their windows do not reach back to
-/// the `horizons` of their seed. Returns whether the map has changed.
+/// Lets new rows read the context features that a backfill has seeded, which are those added up to the schema
+/// `level`. Returns whether the map has changed.
+///
+/// The seed saw no expired rows. Each feature therefore gets the *horizon* of its section, the latest event
+/// time among those rows, and has a value only where its window does not reach back that far.
 fn make_ready(catalog: &mut Catalog, id: MapId, level: SchemaId, horizons: &Horizons) -> bool {
     let Some(map) = catalog.stored.maps.get_mut(&id) else { return false };
     let Some(schema) = map.schema().cloned() else { return false };
@@ -242,22 +304,26 @@ fn make_ready(catalog: &mut Catalog, id: MapId, level: SchemaId, horizons: &Hori
     true
 }
 
-/// Ends the jobs that cannot go on.
+/// Fails the unfinished jobs that `is_affected` selects, because they cannot go on.
 pub(super) fn fail(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
     for job in jobs_mut(catalog, is_affected) {
+        job.reason = Some(reason.to_owned());
         // The command has no time, so the time since the last start or resume is not counted.
-        (job.reason, job.since) = (Some(reason.to_owned()), None);
+        job.since = None;
         enter(job, JobState::Failed, Timestamp(0));
     }
 }
 
+/// Moves a job to `state` at the time `at`, and adds up its running time.
 fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     job.ran_ms = job.ran_ms(at);
     job.since = (state == JobState::Running).then_some(at);
     job.state = state;
     job.pause_reason = None;
+
     if state.is_over() {
         job.finished.clear();
+        // An erasure that has ended keeps its counts, but not the hashes of its entities.
         if let JobTask::Erase(erasure) = &mut job.task {
             erasure.count(job.stage, job.tally.done);
             erasure.subjects.tags.clear();
@@ -265,27 +331,29 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     }
 }
 
-/// Unfinished jobs, to be changed. Each raises the version of the jobs.
+/// The unfinished jobs that `is_affected` selects, to be changed. Each job that the iterator yields raises
+/// the version of the jobs.
 fn jobs_mut(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool) -> impl Iterator<Item = &mut Job> {
     let Catalog { jobs, jobs_version, .. } = catalog;
     let affected = jobs.values_mut().filter(move |job| !job.state.is_over() && is_affected(job));
     affected.map(Arc::make_mut).inspect(move |_| jobs_version.0 += 1)
 }
 
+/// One unfinished job, to be changed. This raises the version of the jobs.
 pub(super) fn job_mut(catalog: &mut Catalog, id: JobId) -> Result<&mut Job> {
     let missing = || Error::not_found(format!("there is no job {id}"));
     jobs_mut(catalog, move |job| job.id == id).next().ok_or_else(missing)
 }
 
-/// The response for a job that has a new state. Partitions must know the state of an update, so they cut over
-/// to it.
+/// The response for a job that has a new state. Partitions must know the state of an update, so that raises
+/// the catalog's version.
 pub(super) fn entered(catalog: &mut Catalog, id: JobId) -> Change {
     catalog.jobs_version.0 += 1;
     let job = catalog.job(id)?;
     Ok((Response::Job { id, state: job.state }, job.is_update()))
 }
 
-/// The response for a job whose state stays. No partition cuts over.
+/// The response for a job whose state stays as it is. The catalog's version stays too.
 pub(super) fn answer(id: JobId, state: JobState) -> Change {
     Ok((Response::Job { id, state }, false))
 }

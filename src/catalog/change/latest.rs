@@ -1,5 +1,9 @@
-//! Latest maps (protocol rule 101). `[rolling.latest]` of another map, the *parent*, creates and extends one.
-//! Declaration and map exist together or not at all, so a latest map never misses an event.
+//! Latest maps: read-only maps with the newest event of each entity of another map, their *parent* (protocol
+//! rule 101).
+//!
+//! Users do not define a latest map directly. The table `[rolling.latest]` of the parent creates and extends
+//! it, in the same command. Declaration and map exist together or not at all, so a latest map never misses an
+//! event.
 
 use std::sync::Arc;
 
@@ -19,11 +23,11 @@ pub(super) fn check_kept(parent: &Map, file: &MapFile) -> Result<()> {
     let Some(present) = parent.latest() else { return Ok(()) };
     let lost = match file.latest() {
         None => "[rolling.latest] is missing".to_owned(),
-        Some(asked) if asked.map != present.map => "[rolling.latest] names another map".to_owned(),
-        Some(asked) if asked.silent_after_ms.is_none() && present.silent_after_ms.is_some() => {
+        Some(requested) if requested.map != present.map => "[rolling.latest] names another map".to_owned(),
+        Some(requested) if requested.silent_after_ms.is_none() && present.silent_after_ms.is_some() => {
             "[rolling.latest] lacks `silent_after`".to_owned()
         }
-        Some(asked) => match present.columns.iter().find(|name| !asked.columns.contains(name)) {
+        Some(requested) => match present.columns.iter().find(|name| !requested.columns.contains(name)) {
             Some(name) => format!("[rolling.latest] lacks the column `{name}`"),
             None => return Ok(()),
         },
@@ -39,6 +43,7 @@ pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
     let parent = catalog.map(name)?.clone();
     let Some(latest) = parent.latest() else { return Ok(()) };
     let file = file_of(&parent, latest).map_err(|error| error.within("[rolling.latest]"))?;
+
     let before = catalog.map(&latest.map).ok().cloned();
     match &before {
         None => maps::add(catalog, &file, Some(parent.id))?,
@@ -51,6 +56,7 @@ pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
             .hint("the grid creates that map: choose a name that no other map has"));
         }
     }
+
     if before.as_ref() != Some(catalog.map(&latest.map)?) {
         catalog.resource_versions.record(MapSpec::KIND, &latest.map, catalog.version);
     }
@@ -63,12 +69,17 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
     let missing = || Error::internal("a map with rolling features has no entity");
     let schema = parent.schema().ok_or_else(missing)?;
     let entity = &schema.columns()[schema.affinity().ok_or_else(missing)?];
+
     let mut columns = Vec::new();
     for name in &latest.columns {
+        // The first column is the event time.
         let copy = Column::new(name, copied_kind(parent, schema, name)?);
         columns.push(if columns.is_empty() { copy } else { copy.nullable() });
     }
-    columns.extend(latest.silent_after_ms.map(|_| Column::new(SILENT, Kind::Bool).nullable()));
+    if latest.silent_after_ms.is_some() {
+        columns.push(Column::new(SILENT, Kind::Bool).nullable());
+    }
+
     Ok(MapFile {
         key_name: Some(entity.name.clone()),
         key_kind: Some(if entity.kind == Kind::Str { KeyKind::Str } else { KeyKind::I64 }),
@@ -77,12 +88,14 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
     })
 }
 
+/// The type of a column that the latest map copies from its parent. Hidden columns and labels are refused.
 fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
     let column = &schema.columns()[schema.require(name)?];
     if column.is_hidden() {
         return Err(Error::invalid(format!("the column `{name}` is the grid's own")).hint("leave it out"));
     }
-    // A lookup would carry it into the features of a model (protocol rule 66).
+    // A lookup of the latest map would carry the label into the features of a model, which no label may reach
+    // (protocol rule 66).
     if parent.enrichment.label_of(schema, name).is_some() {
         return Err(Error::invalid(format!("the column `{name}` is a label, or the time of one"))
             .hint("only windows with `on` may read labels: leave it out"));
@@ -93,12 +106,13 @@ fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
 /// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be
 /// applied.
 pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
+    // The file may have the map's key and some of its columns, and no other setting.
     let key_name = map.key_name.clone();
     let key_kind = map.key_kind;
     let bare = MapFile { key_name, key_kind, schema: file.schema.clone(), ..MapFile::plain(&map.name) };
-    let is_present = |asked: &Column| {
-        let present = map.schema().and_then(|schema| schema.named(&asked.name));
-        !asked.is_affinity && present.is_some_and(|present| maps::changed(present, asked).is_none())
+    let is_present = |requested: &Column| {
+        let present = map.schema().and_then(|schema| schema.named(&requested.name));
+        !requested.is_affinity && present.is_some_and(|present| maps::changed(present, requested).is_none())
     };
     if *file == bare && file.schema.as_ref().is_some_and(|schema| schema.columns().iter().all(is_present)) {
         return Ok(());
@@ -107,15 +121,18 @@ pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
         .hint("change it there, and leave this definition out"))
 }
 
-/// Removes the declaration of a latest map that is dropped.
+/// Removes `[rolling.latest]` from the parent, if the dropped map is a latest map.
 pub(super) fn undeclare(catalog: &mut Catalog, dropped: &Map) {
     let Some(parent) = dropped.latest_of.and_then(|id| catalog.stored.maps.get_mut(&id)) else { return };
     let parent = Arc::make_mut(parent);
-    parent.rolling.iter_mut().for_each(|rolling| rolling.latest = None);
+    if let Some(rolling) = &mut parent.rolling {
+        rolling.latest = None;
+    }
     catalog.resource_versions.record(MapSpec::KIND, &parent.name, catalog.version);
 }
 
-/// One sentence on the latest map of a parent that was created or changed; none if that map is as it was.
+/// Tells the user what a parent's new definition has done to its latest map. Returns `None` if it has done
+/// nothing.
 pub(crate) fn describe(before: Option<&Map>, after: &Map) -> Option<String> {
     let old = before.and_then(Map::latest);
     let new = after.latest()?;

@@ -1,4 +1,12 @@
-//! Maps and their schemas.
+//! Creates, alters and drops maps.
+//!
+//! A user declares a map in a file, which is applied again after each edit. The first time creates the map.
+//! Later, [`evolve`] compares the file with the present definition. Stored rows are not rewritten, so it
+//! accepts only changes under which they stay valid: a map keeps all its schemas, and a new one can only add
+//! nullable columns. The key never changes.
+//!
+//! `features` and `enrichment` evolve the derived columns, which the grid fills. `latest` maintains the map
+//! with the newest event of each entity, if the file declares one.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,7 +29,9 @@ use crate::{
 pub(super) const KEEP_HINT: &str =
     "keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows";
 
+/// Creates the map of a file, or alters the existing map of that name.
 pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
+    // Add the derived columns to the file's schema: for rolling features, for events, and for enrichment.
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
     }
@@ -30,11 +40,14 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
     {
         *schema = with_event_columns(schema)?;
     }
-    if let Some(schema) = file.schema.as_mut().filter(|_| !file.enrichment.is_empty()) {
+    if !file.enrichment.is_empty()
+        && let Some(schema) = &mut file.schema
+    {
         *schema = with_columns(schema, file.key_kind, file.rolling.as_ref(), &file.enrichment, &|name| {
             Ok(catalog.map(name)?.shape())
         })?;
     }
+
     match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
         Some(map) if map.latest_of.is_some() => return latest::check_restated(&map, &file),
         Some(map) => {
@@ -51,16 +64,18 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
     let map = catalog.map(name)?;
     enrichment::check_labels_not_copied(catalog, map)?;
     enrichment::check_no_cycle(catalog, map)?;
-    Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))
-        .map(|_| ())
+    Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))?;
+    Ok(())
 }
 
+/// Creates a map. `latest_of` is its parent if it is a latest map.
 pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId>) -> Result<()> {
     check_limit("maps", catalog.stored.maps.len(), MAX_MAPS)?;
     check_limit("map ids", catalog.next.map as usize, MapId::MAX_MAPS as usize)?;
     if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
         return Err(Error::invalid(format!("the key's name has 1 to {MAX_NAME_BYTES} bytes")));
     }
+
     let kind = match &file.schema {
         None => MapKind::Plain,
         Some(columns) => {
@@ -71,6 +86,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
             MapKind::Feature { schemas: vec![Arc::new(schema)] }
         }
     };
+
     let id = MapId(take(&mut catalog.next.map, "map")?);
     let mut map = Map {
         id,
@@ -90,6 +106,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         erased_at: None,
         latest_of,
     };
+    // A new map has no rows, so none of its features waits for a backfill.
     map.enrichment.ready = map.level();
     catalog.stored.map_ids.insert(map.name.clone(), id);
     catalog.stored.maps.insert(id, Arc::new(map));
@@ -117,14 +134,15 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
     if map.when_full != file.when_full {
         return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
     }
+
     let altered =
         Map { events: file.events, expiry: file.expiry, max_memory: file.max_memory, ..map.clone() };
-    let (schemas, asked) = match (&map.kind, &file.schema) {
+    let (schemas, requested) = match (&map.kind, &file.schema) {
         (MapKind::Plain, None) => {
             replace(catalog, map, altered);
             return Ok(());
         }
-        (MapKind::Feature { schemas }, Some(asked)) => (schemas, asked),
+        (MapKind::Feature { schemas }, Some(requested)) => (schemas, requested),
         (MapKind::Plain, Some(_)) => {
             return Err(Error::conflict(format!("{place} is plain: it has no schema")));
         }
@@ -135,6 +153,9 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
     let Some(present) = map.schema() else {
         return Err(Error::internal(format!("{place} has no schema")));
     };
+
+    // Evolve the definitions of derived columns. `id` is not taken from its counter until it proves
+    // necessary.
     let id = SchemaId(catalog.next.schema);
     let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
         .map_err(|error| error.within(&place))?;
@@ -144,17 +165,21 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
     enrichment::check_new_labels(present, &map.enrichment, &enrichment)
         .map_err(|error| error.within(&place))?;
     let altered = Map { rolling, enrichment, ..altered };
-    let asked = &features::with_generated_columns(asked, present)?;
-    let added = difference(present, asked).map_err(|error| error.within(&place))?;
+
+    // Only added columns need a new schema.
+    let requested = &features::with_generated_columns(requested, present)?;
+    let added = count_added_columns(present, requested).map_err(|error| error.within(&place))?;
     if added == 0 {
+        // A revived column (one that was retired and is now filled again) is dated with this id. The id must
+        // then be used up, although no schema gets it.
         if altered.level() == id || altered.features().any(|feature| feature.revived_at == Some(id)) {
-            // A revived column has this id as its place in the order, though no schema gets it.
             take(&mut catalog.next.schema, "schema")?;
         }
         replace(catalog, map, altered);
         return Ok(());
     }
-    let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
+
+    let schema = present.evolve(id, requested.columns().to_vec()).map_err(|error| error.within(&place))?;
     check_key_name(map.key_name.as_deref(), &schema)?;
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
@@ -168,22 +193,27 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     if map == *before {
         return;
     }
+
+    // Added window features are null in new rows until a backfill raises `ready`. Without any, it rises now.
     if !map.schema().is_some_and(|schema| map.enrichment.awaits_backfill(schema)) {
         map.enrichment.ready = map.level();
     }
+
     let backfillable: BTreeSet<String> = map.backfillable_columns().collect();
-    let is_retired = |name: &String| !backfillable.contains(name);
-    let is_void = |job: &Job| {
+    let has_nothing_to_compute = |job: &Job| {
+        let JobTask::Backfill { features, recompute: false } = &job.task else { return false };
         job.map == map.id
             && map.enrichment.sections.is_empty()
-            && matches!(&job.task, JobTask::Backfill { features, recompute: false } if features.iter().all(is_retired))
+            && features.iter().all(|name| !backfillable.contains(name))
     };
-    jobs::fail(catalog, is_void, "its features were retired");
+    jobs::fail(catalog, has_nothing_to_compute, "its features were retired");
+
     let had_expiry = before.had_expiry || before.expiry != Expiry::default();
     catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
 }
 
-const KEY_HINT: &str = "a key never changes: keep it, or create a map with the new key under another name, and load the rows into that";
+const KEY_HINT: &str = "a key never changes: keep it, or create a map with the new key under another name, \
+                        and load the rows into that";
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
     let shown = |name: &Option<String>, kind: Option<KeyKind>| {
@@ -193,7 +223,8 @@ fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
             Some(kind) => format!("{name}, of type {}", kind_name(kind)),
         }
     };
-    if (&map.key_name, map.key_kind) == (&file.key_name, file.key_kind) {
+
+    if map.key_name == file.key_name && map.key_kind == file.key_kind {
         return Ok(());
     }
     Err(Error::conflict(format!(
@@ -204,11 +235,14 @@ fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
     .hint(KEY_HINT))
 }
 
+/// Refuses a change of the affinity, the column that decides the partition of a row.
 fn check_same_affinity(present: &Schema, asked: &Schema) -> Result<()> {
-    let [present, asked] = [present, asked].map(|schema| match schema.affinity() {
-        Some(at) => format!("the affinity `{}`", schema.columns()[at].name),
+    let describe = |schema: &Schema| match schema.affinity() {
+        Some(index) => format!("the affinity `{}`", schema.columns()[index].name),
         None => "no affinity".to_owned(),
-    });
+    };
+    let present = describe(present);
+    let asked = describe(asked);
     if present == asked {
         return Ok(());
     }
@@ -225,19 +259,20 @@ fn kind_name(kind: KeyKind) -> &'static str {
 
 /// The number of columns that the file adds, or a conflict if it makes any other change. Columns are compared
 /// by name, in any order.
-fn difference(present: &Schema, asked: &Schema) -> Result<usize> {
+fn count_added_columns(present: &Schema, requested: &Schema) -> Result<usize> {
     const HINT: &str = "columns cannot be removed or changed: put it back as `embergrid get map` prints it. \
                         Dropping the map to redefine it deletes all its rows";
-    check_same_affinity(present, asked)?;
+    check_same_affinity(present, requested)?;
     for old in present.columns() {
-        let Some(new) = asked.named(&old.name) else {
+        let Some(new) = requested.named(&old.name) else {
             return Err(Error::conflict(format!("the column `{}` is missing", old.name)).hint(HINT));
         };
         if let Some(what) = changed(old, new) {
             return Err(Error::conflict(format!("the column `{}` {what}", old.name)).hint(HINT));
         }
     }
-    let added = || asked.columns().iter().filter(|column| present.column(&column.name).is_none());
+
+    let added = || requested.columns().iter().filter(|column| present.column(&column.name).is_none());
     match added().find(|column| !column.nullable) {
         Some(column) => Err(Error::conflict(format!(
             "the new column `{}` is not nullable: stored rows lack it",
@@ -248,7 +283,8 @@ fn difference(present: &Schema, asked: &Schema) -> Result<usize> {
     }
 }
 
-/// Describes the difference between two definitions of a column.
+/// Describes the first difference between two definitions of a column, from the side of `old`. Returns `None`
+/// if there is none.
 pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
     if old.kind != new.kind {
         return Some(format!("is {}, not {}", old.kind, new.kind));
@@ -259,7 +295,6 @@ pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
     if old.is_derived != new.is_derived {
         return Some(format!("is {}filled by the grid", if old.is_derived { "" } else { "not " }));
     }
-
     if old.nullable != new.nullable {
         return Some(if old.nullable { "is nullable".into() } else { "is not nullable".into() });
     }
@@ -270,16 +305,19 @@ pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
     None
 }
 
+/// Drops a map, and fails its jobs.
 pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     let map = catalog.map(name)?.clone();
     let id = map.id;
     latest::undeclare(catalog, &map);
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
+
     let is_erasure = |job: &Job| job.map == id && job.erasure().is_some();
     let was_erasing = jobs::active(catalog).any(|job| is_erasure(job));
     jobs::fail(catalog, is_erasure, "the map was dropped; the log is purged all the same");
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");
+    // The erased rows are still in the logs, and the failed erasure will not purge them.
     if was_erasing {
         catalog.begin_purge(id);
     }

@@ -1,4 +1,14 @@
-//! The effect of each command. A command that fails changes nothing.
+//! The transition function of the catalog: the effect of each [`Command`] on the cluster's metadata.
+//!
+//! The control group orders commands with Raft, and every node passes them to [`apply`] in that order. The
+//! code in this directory must therefore be deterministic: a command that needs the time carries it. A
+//! command that fails changes nothing, so each handler either checks before it writes or works on a copy of
+//! the catalog.
+//!
+//! A change is announced through one of several counters. The catalog's `version` rises with a change of
+//! resources, and makes every partition *cut over*, that is, adopt the new definitions at one entry of its
+//! log. Members and configurations have the placement version, and the progress of jobs and connectors has
+//! counters of its own, so that these changes cause no cut-over.
 
 pub(super) mod alterations;
 mod authorities;
@@ -39,19 +49,23 @@ use crate::{
     binding::revision_log,
     command::{Command, Response},
     model::VersionOrigin,
-    resource::{kind_named, kinds},
+    resource::{change_set::ChangeSet, kind_named, kinds},
     state::Catalog,
 };
 
-/// The response, and whether the catalog's version increases.
+/// The result of a command's handler: the response, and whether the catalog's version must increase.
+///
+/// The flag is `false` for a change that only another counter announces, such as a change of placement.
 type Change = Result<(Response, bool)>;
 
+/// Applies one command to the catalog.
 pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response> {
     if !catalog.is_founded() && !matches!(command, Command::Found(_)) {
         return Err(Error::unavailable("the cluster is not founded yet"));
     }
     restore::check_allowed(catalog, command)?;
     users::check_author(catalog, command)?;
+
     let (response, changed) = match command {
         Command::Found(founding) => nodes::found(catalog, founding),
         Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),
@@ -83,25 +97,17 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))
         }
-        Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
-        Command::Apply(set) => set.apply(catalog).map(|outcomes| {
-            let maps = revision_log::record_new(catalog, set.at);
-            if set.force {
-                revision_log::evict(catalog, &maps);
-            }
-            let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
-            (Response::Applied(outcomes), changed)
-        }),
+        Command::Apply(set) => apply_change_set(catalog, set),
         Command::Delete { kind, name } => delete(catalog, kind, name),
         Command::AddModel { version, alias, at, by, force: _ } => {
             let by = by.and_then(|id| catalog.user_by_id(id)).map(|user| user.name.clone());
             let origin = VersionOrigin { at: *at, by };
-            models::add(catalog, version, alias.as_deref(), origin).inspect(|(_, changed)| {
-                if *changed {
-                    catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
-                    revision_log::record_new(catalog, *at);
-                }
-            })
+            let (response, changed) = models::add(catalog, version, alias.as_deref(), origin)?;
+            if changed {
+                catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
+                revision_log::record_new(catalog, *at);
+            }
+            Ok((response, changed))
         }
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
         Command::AddProcessor { name, module, alias } => {
@@ -109,7 +115,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::RemoveProcessor { name, version } => processors::remove(catalog, name, *version),
         Command::SetReference { binding, map, histograms, shares } => {
-            models::set_reference(catalog, (binding, *map), histograms.as_ref(), shares.as_ref())
+            models::set_reference(catalog, binding, *map, histograms.as_ref(), shares.as_ref())
         }
         Command::Rollout(command) => rollouts::apply(catalog, command),
         Command::ForgetRevisions { map, revisions } => {
@@ -123,12 +129,14 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::RecordUser(claims) => providers::record_user(catalog, claims),
         Command::EndBackup { schedule, outcome } => {
-            catalog.end_backup(schedule, outcome).map(|()| (Response::Done, false))
+            catalog.end_backup(schedule, outcome)?;
+            Ok((Response::Done, false))
         }
         Command::AddAuthority { authority, is_first } => authorities::add(catalog, authority, *is_first),
         Command::SwitchAuthority => authorities::switch(catalog),
         Command::GrantSessions { count } => sessions::grant(catalog, *count),
     }?;
+
     if let Command::StartNode { node, found, .. } = command {
         regroup::skip_versions(catalog, node.id, found.as_ref());
     }
@@ -138,11 +146,28 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     Ok(response)
 }
 
+/// Creates or changes the resources of a set, unless one of them has changed since the set was previewed.
+fn apply_change_set(catalog: &mut Catalog, set: &ChangeSet) -> Change {
+    if set.is_outdated(catalog)? {
+        return Ok((Response::Outdated, false));
+    }
+
+    let outcomes = set.apply(catalog)?;
+    let maps = revision_log::record_new(catalog, set.at);
+    if set.force {
+        revision_log::evict(catalog, &maps);
+    }
+
+    let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
+    Ok((Response::Applied(outcomes), changed))
+}
+
 /// Deletes a resource, unless another one refers to it.
 fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
     if let Some(referrer) = kinds().iter().find(|other| !other.referrers(catalog, kind, name).is_empty()) {
         return Err(referenced(kind, name, None, referrer.name()));
     }
+
     kind_named(kind)?.delete(catalog, name)?;
     catalog.resource_versions.remove(kind, name);
     revision_log::trim(catalog);
@@ -150,14 +175,16 @@ fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
 }
 
 /// Increases the placement version, after a change of members, configurations or the supervisor's term.
-/// Any of these may be what a recovery has waited for.
+///
+/// Any such change may be the last thing that the recovery of a partition was waiting for, so this also
+/// completes recoveries, and restarts the jobs whose work a new generation may have undone.
 fn bump_placement(catalog: &mut Catalog) {
     recovery::recover_partitions(catalog);
     jobs::follow_generations(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }
 
-/// Takes the next id.
+/// Takes the next id from a counter. `what` names the kind of id in the error for an exhausted counter.
 fn take(next: &mut u32, what: &str) -> Result<u32> {
     let id = *next;
     *next =
@@ -165,7 +192,7 @@ fn take(next: &mut u32, what: &str) -> Result<u32> {
     Ok(id)
 }
 
-/// Refuses to add another `what` beyond the limit.
+/// Refuses to add one more item if `present` has reached `max`. `what` names the items, in the plural.
 pub(super) fn check_limit(what: &str, present: usize, max: usize) -> Result<()> {
     if present < max {
         return Ok(());

@@ -1,4 +1,11 @@
-//! Models and aliases.
+//! Adds and removes the versions of models, moves their aliases, and sets their reference data for drift.
+//!
+//! A version never changes, and its number is not reused while the model exists, because stored scores name
+//! it. An *alias*, such as `champion`, is a movable name for a version. A binding (which scores a map's rows
+//! with a model) may follow an alias, and then gets a new revision whenever the alias moves.
+//!
+//! The catalog holds only the description of a version. The nodes have stored and tested its file before the
+//! command is proposed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +33,7 @@ const MAX_ELEMENTS: usize = 65_536;
 /// The longest name of an input, output, feature or element, in bytes.
 const MAX_PORT_NAME_BYTES: usize = 256;
 
+/// Adds a version of a model, and moves `alias` to it. Repeating the command changes nothing.
 pub(super) fn add(
     catalog: &mut Catalog,
     version: &ModelVersion,
@@ -40,6 +48,7 @@ pub(super) fn add(
             Model::default()
         }
     };
+
     let user = origin.by.as_ref().and_then(|name| catalog.users.get(name));
     let added = add_version(&mut model, version)?;
     if added {
@@ -49,17 +58,20 @@ pub(super) fn add(
         Some(alias) => point(&mut model, alias, version.version)? != Some(version.version),
         None => false,
     };
-    if added || moved {
+
+    let changed = added || moved;
+    if changed {
+        // Moving the bindings may still fail, so it happens on a copy.
         let mut next = catalog.clone();
         next.stored.models.insert(version.name.clone(), Arc::new(model));
         follow_aliases(&mut next, &version.name)?;
         check_new_features(catalog, &next, user.map(|user| &**user))?;
         *catalog = next;
     }
-    let changed = added || moved;
     Ok((Response::Model { version: version.version, changed }, changed))
 }
 
+/// Adds a version to a model. Returns `false` if exactly this version is there already.
 fn add_version(model: &mut Model, version: &ModelVersion) -> Result<bool> {
     let shown = format!("version {} of the model `{}`", version.version, version.name);
     let hint = || format!("versions are never reused: deploy it as version {}", model.next_version());
@@ -84,7 +96,8 @@ fn add_version(model: &mut Model, version: &ModelVersion) -> Result<bool> {
     Ok(true)
 }
 
-/// Moves aliases, and leaves the others. [`follow_aliases`] completes it.
+/// Points the given aliases at their versions. Other aliases stay as they are. The caller must call
+/// [`follow_aliases`] afterwards.
 pub(crate) fn set_aliases(catalog: &mut Catalog, name: &str, aliases: &BTreeMap<String, u32>) -> Result<()> {
     check_deployed(catalog, name, aliases.values().next().copied())?;
     let mut model = Model::clone(catalog.model(name)?);
@@ -103,11 +116,12 @@ pub(super) fn check_deployed(catalog: &Catalog, name: &str, version: Option<u32>
         None => (catalog.model(name).err(), "a version".to_owned()),
     };
     let Some(error) = missing else { return Ok(()) };
+
     let known = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
     Err(error.hint(format!("{known}deploy {wanted} first: `embergrid model deploy`")))
 }
 
-/// Moves an alias to a version. Returns the previous one.
+/// Points an alias at a version. Returns the version that it named before, if it existed.
 fn point(model: &mut Model, alias: &str, version: u32) -> Result<Option<u32>> {
     check_alias(alias)?;
     if !model.aliases.contains_key(alias) {
@@ -131,8 +145,10 @@ pub(crate) fn follow_aliases(catalog: &mut Catalog, name: &str) -> Result<()> {
                 &format!("the stable revision follows `{alias}`, which cannot move"),
             ));
         }
+
         let next = Binding { revision: catalog.next_revision(&binding.name), ..Binding::clone(binding) };
-        moved.push((binding.name.clone(), Arc::new(binding.succeeded_by(next.with_version(Some(version))))));
+        let next = binding.succeeded_by(next.with_version(Some(version)));
+        moved.push((binding.name.clone(), Arc::new(next)));
     }
     catalog.stored.bindings.extend(moved);
     Ok(())
@@ -143,13 +159,16 @@ pub(crate) fn follow_aliases(catalog: &mut Catalog, name: &str) -> Result<()> {
 pub(crate) fn check_new_features(before: &Catalog, after: &Catalog, user: Option<&User>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
     for binding in after.bindings() {
-        let (Some(alias), Ok(old)) = (binding.alias(), before.binding(&binding.name)) else { continue };
+        let Some(alias) = binding.alias() else { continue };
+        let Ok(old) = before.binding(&binding.name) else { continue };
         if old.model_version == binding.model_version || user.may(Action::Read(&binding.spec.map)) {
             continue;
         }
+
         if let Some(feature) = features(after, binding)?.difference(&features(before, old)?).next() {
             let message = format!(
-                "a binding follows `{alias}`, and the user `{}` may not read its map, so the alias cannot move to a version with the new feature `{feature}`",
+                "a binding follows `{alias}`, and the user `{}` may not read its map, so the alias cannot \
+                 move to a version with the new feature `{feature}`",
                 user.name
             );
             return Err(Error::new(Class::Denied, message)
@@ -159,15 +178,18 @@ pub(crate) fn check_new_features(before: &Catalog, after: &Catalog, user: Option
     Ok(())
 }
 
+/// The features that the model version of a binding reads.
 fn features<'a>(catalog: &'a Catalog, binding: &'a Binding) -> Result<BTreeSet<&'a String>> {
     let inputs = catalog.model_of(binding)?.into_iter().flat_map(|version| &version.inputs);
     Ok(inputs.flat_map(|input| &input.features).collect())
 }
 
+/// Removes a version that no alias names and no binding holds. Its number stays reserved.
 pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change {
     catalog.model_version(name, version)?;
     let mut model = Model::clone(catalog.model(name)?);
     let shown = format!("version {version} of the model `{name}`");
+
     let aliases: Vec<&str> = model
         .aliases
         .iter()
@@ -185,6 +207,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     {
         return Err(referenced("model", name, Some(version), BindingSpec::KIND));
     }
+
     model.versions.remove(&version);
     model.retired.insert(version);
     model.references.remove(&version);
@@ -193,24 +216,32 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     Ok((Response::ModelRemoved, true))
 }
 
+/// Deletes a model with all its versions.
 pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
     catalog.stored.models.remove(name);
     revision_log::orphan(catalog, name);
-    // Another model may take the name and its version numbers, and has not computed the scores that rows
-    // still have.
-    let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
-    for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {
-        if former.model == name {
-            former.model = format!("{name} (removed)");
+
+    // Rows may still have scores from former definitions of bindings, which name this model. Another model
+    // may take the name and its version numbers, and must not pass for the one that computed those scores.
+    for binding in catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty()) {
+        for former in &mut Arc::make_mut(binding).former {
+            if former.model == name {
+                former.model = format!("{name} (removed)");
+            }
         }
     }
     Ok(())
 }
 
+/// Sets the reference data against which a binding's drift is measured, taken from the rows of `map`.
+///
+/// `histograms` describe features and scores, and are stored with the model version. `shares` count outcomes,
+/// rules and labels.
 pub(super) fn set_reference(
     catalog: &mut Catalog,
-    (binding, map): (&str, MapId),
+    binding: &str,
+    map: MapId,
     histograms: Option<&VersionReference>,
     shares: Option<&ShareCounts>,
 ) -> Change {
@@ -219,14 +250,16 @@ pub(super) fn set_reference(
             Error::conflict(format!("the binding `{binding}` has moved to another map")).hint("try again")
         );
     }
+
     let mut has_changed = false;
     if let Some(VersionReference { model: name, version, blob }) = histograms {
         catalog.model_version(name, *version)?;
         let mut model = Model::clone(catalog.model(name)?);
-        has_changed |=
-            model.references.entry(*version).or_default().insert(binding.to_owned(), *blob) != Some(*blob);
+        let before = model.references.entry(*version).or_default().insert(binding.to_owned(), *blob);
+        has_changed |= before != Some(*blob);
         catalog.stored.models.insert(name.clone(), Arc::new(model));
     }
+
     if let Some(shares) = shares {
         let before = catalog.stored.reference_shares.insert(binding.to_owned(), Arc::new(shares.clone()));
         has_changed |= before.as_deref() != Some(shares);
@@ -238,21 +271,25 @@ pub(super) fn set_reference(
 pub(super) fn forget_references(catalog: &mut Catalog, binding: &str) {
     catalog.stored.reference_shares.remove(binding);
     for model in catalog.stored.models.values_mut().filter(|model| !model.references.is_empty()) {
-        Arc::make_mut(model).references.retain(|_, of_bindings| {
-            of_bindings.remove(binding);
-            !of_bindings.is_empty()
+        Arc::make_mut(model).references.retain(|_, by_binding| {
+            by_binding.remove(binding);
+            !by_binding.is_empty()
         });
     }
 }
 
+/// Checks the name, the number, the inputs and the outputs of a new version.
 fn check_version(version: &ModelVersion) -> Result<()> {
     check_name("model", &version.name)?;
     if version.version == 0 {
         return Err(Error::invalid("a model's versions count from 1"));
     }
+
     check_ports("input", version.inputs.iter().map(|input| (input.name.as_str(), &input.features)))?;
     check_ports("output", version.outputs.iter().map(|output| (output.name.as_str(), &output.elements)))?;
-    version.outputs.iter().try_for_each(check_negative_class)?;
+    for output in &version.outputs {
+        check_negative_class(output)?;
+    }
     if let Some(input) = version.inputs.iter().find(|input| input.width > MAX_ELEMENTS || input.width == 0) {
         return Err(Error::invalid(format!("the input `{}` has {} elements a row", input.name, input.width))
             .hint(format!("a row has 1 to {MAX_ELEMENTS}")));
@@ -270,6 +307,8 @@ fn check_negative_class(output: &OutputSignature) -> Result<()> {
     }
 }
 
+/// Checks the limits on a model's inputs or outputs, as `what` says, and that their names are unique. Each
+/// port is given as its name with the names of its features or elements.
 fn check_ports<'a>(what: &str, ports: impl Iterator<Item = (&'a str, &'a Vec<String>)>) -> Result<()> {
     let mut seen = BTreeSet::new();
     let mut elements = 0;
@@ -288,6 +327,7 @@ fn check_ports<'a>(what: &str, ports: impl Iterator<Item = (&'a str, &'a Vec<Str
         }
         elements += parts.len();
     }
+
     if seen.is_empty() || seen.len() > MAX_PORTS || elements > MAX_ELEMENTS {
         return Err(Error::invalid(format!(
             "the model has {} {what}s with {elements} named elements",

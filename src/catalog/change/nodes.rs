@@ -1,4 +1,11 @@
-//! Nodes: founding the cluster, starts, failures, returns, drains.
+//! The members of the cluster: its founding, and the starts, failures, returns and drains of nodes.
+//!
+//! Each start of a node is a numbered *incarnation*. A command about a node names the incarnation that it was
+//! decided for, and is refused for any other. So a late report of a failure cannot take down a node that has
+//! restarted meanwhile (protocol rule 1).
+//!
+//! These commands raise the placement version rather than the catalog's. `failover` works out what a failure
+//! or a restart means for the node's partitions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -25,6 +32,7 @@ use crate::{
     state::Catalog,
 };
 
+/// Founds the cluster: records its settings and first members, and places the replicas of all partitions.
 pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     if catalog.is_founded() {
         return Err(Error::conflict(format!("the cluster {:016x} is founded already", catalog.cluster)));
@@ -33,6 +41,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     if let Some(token) = founding.administrator {
         users::apply(catalog, FIRST_ADMINISTRATOR, [Grant::All].into(), Some(token))?;
     }
+
     catalog.cluster = founding.cluster;
     catalog.key = founding.key.clone();
     catalog.partition_count = founding.partition_count;
@@ -42,10 +51,12 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     let incarnation = Incarnation(1);
     let members = founding.nodes().map(|node| (node.id, Member::started(node, incarnation)));
     catalog.members = members.collect();
+
     let mut loads = Loads::new(catalog.members.keys().copied(), catalog.zones());
     let configurations =
         (0..founding.partition_count).map(|_| assign_replicas(catalog, &mut loads, founding.node.id));
     catalog.configurations = Arc::new(configurations.collect());
+
     bump_placement(catalog);
     Ok((Response::Started { incarnation, new_generation: false }, true))
 }
@@ -57,6 +68,7 @@ fn assign_replicas(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) ->
     let primary = loads.next_primary().unwrap_or(founder);
     loads.add_primary(primary);
     let mut placed = Configuration::sole(Generation(1), Epoch(1), fresh_replica(next_join, primary));
+
     while placed.in_sync.len() < wanted
         && let Some(node) = loads.next_replica(primary, &placed.nodes())
     {
@@ -66,6 +78,10 @@ fn assign_replicas(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) ->
     placed
 }
 
+/// Records the start of a node, which becomes a member or begins its next incarnation.
+///
+/// `after` is the incarnation that the node expects to succeed, so that a retried proposal does not count as
+/// another start. `found` lists the replicas on its disk, and is `None` if it kept no rows.
 pub(super) fn start(
     catalog: &mut Catalog,
     node: &Node,
@@ -83,37 +99,48 @@ pub(super) fn start(
             node.name
         )));
     }
+
     if catalog.is_up(node.id) {
-        // It has crashed, and is back within the failure timeout.
+        // The node is still marked as up, so it has crashed and is back within the failure timeout.
         restarts::note_failure(catalog, node.id);
     }
+
     let Some(member) = catalog.members.get_mut(&node.id) else { return admit(catalog, node) };
     let incarnation = Incarnation(member.incarnation.0 + 1);
     let was_durable = member.is_durable();
-    // A restart does not verify the replicas that still wait for other copies.
+
+    // A restart clears the state of a member, with two exceptions. Its data directory stays suspect of being
+    // an old copy while it has a sole replica that still waits to be compared with other copies.
     let is_unconfirmed = |held: &Configuration| {
         held.sole_node() == Some(node.id) && !(held.former.is_empty() && held.eligible.is_empty())
     };
     let is_stale = member.is_stale && catalog.configurations.iter().any(is_unconfirmed);
-    // Nor does it repair the network.
+    // And its bad links stay, because a restart does not repair the network.
     let cut_from = std::mem::take(&mut member.cut_from);
     *member = Member { is_stale, cut_from, ..Member::started(node, incarnation) };
-    // Its files are missing, and may be put back.
+
+    // A node that keeps its rows on disk and reports none has lost its files, which an operator may put back.
+    // Its replicas count as damaged, so that it is remembered as their former holder.
     let missing = Inventory::missing();
-    let found = found.or((was_durable && member.is_durable()).then_some(&missing));
-    // No other node can have the rows, and an operator could only confirm the loss: all partitions are reset
-    // (rule 22).
+    let found = match found {
+        None if was_durable && member.is_durable() => Some(&missing),
+        _ => found,
+    };
+
+    // If the only member has lost its rows, no other node can have them, and an operator could only confirm
+    // the loss. All partitions are therefore reset (protocol rule 22).
     let new_generation = catalog.members.len() == 1 && found.is_none();
     if new_generation {
         begin_generation(catalog, node.id);
     } else {
         fail_over(catalog, node.id, found.map_or(Cause::Restarted, Cause::Recovered));
     }
+
     bump_placement(catalog);
     Ok((Response::Started { incarnation, new_generation }, false))
 }
 
-/// Adds a new member, which holds nothing.
+/// Adds a new member, which holds nothing. At the limit of nodes, it replaces one that can be forgotten.
 fn admit(catalog: &mut Catalog, node: &Node) -> Change {
     if catalog.members.len() >= MAX_NODES {
         let gone = forgettable(catalog).ok_or_else(|| {
@@ -121,6 +148,7 @@ fn admit(catalog: &mut Catalog, node: &Node) -> Change {
         })?;
         catalog.members.remove(&gone);
     }
+
     let incarnation = Incarnation(1);
     catalog.members.insert(node.id, Member::started(node, incarnation));
     bump_placement(catalog);
@@ -135,6 +163,7 @@ fn forgettable(catalog: &Catalog) -> Option<NodeId> {
     silent.map(|member| member.node.id).find(|node| !holds(*node) && !catalog.is_restarting(*node))
 }
 
+/// Begins a new, empty generation of every partition, with its only replica on `node`.
 fn begin_generation(catalog: &mut Catalog, node: NodeId) {
     let next_join = &mut catalog.next.join;
     for configuration in Arc::make_mut(&mut catalog.configurations) {
@@ -142,6 +171,7 @@ fn begin_generation(catalog: &mut Catalog, node: NodeId) {
     }
 }
 
+/// Marks a node as down, and fails its partitions over.
 pub(super) fn fail(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = set_state(catalog, node, incarnation, MemberState::Down)?;
     if changed {
@@ -151,11 +181,14 @@ pub(super) fn fail(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation
     Ok((Response::Node { changed }, false))
 }
 
+/// Marks a node as up again, after it has resumed its heartbeats without a restart.
 pub(super) fn restore(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = set_state(catalog, node, incarnation, MemberState::Up)?;
     Ok((Response::Node { changed }, false))
 }
 
+/// Marks a node as draining, so that its replicas move to other nodes. This ends the wait for a planned
+/// restart, of this node or another.
 pub(super) fn drain(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = !member_at(catalog, node, incarnation)?.draining || catalog.is_restarting(node);
     if changed {
@@ -166,11 +199,18 @@ pub(super) fn drain(catalog: &mut Catalog, node: NodeId, incarnation: Incarnatio
     Ok((Response::Node { changed }, false))
 }
 
+/// Records that a node's disk is full or hangs. The node stays up, but leaves its partitions like one that
+/// does not respond.
 pub(super) fn fail_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
-    let changed = !std::mem::replace(&mut member_at(catalog, node, incarnation)?.has_disk_fault, true);
+    let member = member_at(catalog, node, incarnation)?;
+    let changed = !member.has_disk_fault;
+    member.has_disk_fault = true;
     if changed {
         restarts::stop_waiting(catalog);
     }
+
+    // A repeated command fails over again: a partition whose only in-sync replica was here may have another
+    // one by now.
     let before = catalog.configurations.clone();
     fail_over(catalog, node, Cause::Unresponsive);
     if changed || catalog.configurations != before {
@@ -179,6 +219,7 @@ pub(super) fn fail_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarn
     Ok((Response::Node { changed }, false))
 }
 
+/// Records that a node's disk works again.
 pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = std::mem::take(&mut member_at(catalog, node, incarnation)?.has_disk_fault);
     if changed {
@@ -187,9 +228,11 @@ pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Inc
     Ok((Response::Node { changed }, false))
 }
 
-/// Drains a node because of its bad links, or ends the drain (rule 106). Its replicas stay in sync until they
-/// are moved as in any drain: the primaries have removed the backups that they cannot reach, so it often has
-/// last copies.
+/// Drains a node because it cannot reach the nodes in `cut_from`, or ends that drain if the set is empty
+/// (protocol rule 106).
+///
+/// Its replicas stay in sync until they are moved, as in any drain. By now its primaries have removed the
+/// backups that they cannot reach, so the node often has the last copy of a partition.
 pub(super) fn set_link_fault(
     catalog: &mut Catalog,
     node: NodeId,
@@ -259,12 +302,15 @@ pub(super) fn member_at(
     Ok(member)
 }
 
+/// Begins the term of a new control leader. Promotions that were decided in earlier terms are refused from
+/// now on.
 pub(super) fn lead(catalog: &mut Catalog) -> Change {
     catalog.term = SupervisorTerm(catalog.term.0 + 1);
     bump_placement(catalog);
     Ok((Response::Leads { term: catalog.term }, false))
 }
 
+/// Activates a newer format, provided that every node that is up knows it.
 pub(super) fn upgrade(catalog: &mut Catalog, format: Format) -> Change {
     if let Some(old) = catalog.members().find(|member| member.is_up() && member.node.format < format) {
         return Err(Error::conflict(format!("the node `{}` does not know format {format}", old.node.name)));

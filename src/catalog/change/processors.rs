@@ -1,4 +1,8 @@
-//! Entry processors and their aliases.
+//! Adds and removes the versions of entry processors, and moves their aliases.
+//!
+//! An entry processor is a WebAssembly module that reads and changes one row on its primary. The catalog
+//! numbers the versions of each processor, and holds only the digest and the size of their modules. An alias
+//! is a movable name for a version.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,31 +23,40 @@ pub(super) fn add(catalog: &mut Catalog, name: &str, module: Blob, alias: Option
     check_name(ProcessorSpec::KIND, name)?;
     let before = catalog.processors().0.get(name).cloned().unwrap_or_default();
     let mut processor = Processor::clone(&before);
+
     let same = before.versions.values().next_back().filter(|highest| highest.module == module);
-    let version = same.map_or(before.last_version.saturating_add(1), |same| same.version);
-    if same.is_none() {
+    let is_new = same.is_none();
+    let version = match same {
+        Some(same) => same.version,
+        None => before.last_version.saturating_add(1),
+    };
+    if is_new {
         check_capacity(catalog, module)?;
         processor.last_version = version;
-        processor
-            .versions
-            .insert(version, Arc::new(ProcessorVersion { name: name.to_owned(), version, module }));
+        let added = ProcessorVersion { name: name.to_owned(), version, module };
+        processor.versions.insert(version, Arc::new(added));
     }
-    alias.map_or(Ok(()), |alias| point(&mut processor, alias, version))?;
+    if let Some(alias) = alias {
+        point(&mut processor, alias, version)?;
+    }
+
     let changed = processor != *before;
     if changed {
         store(catalog, name, processor);
         catalog.resource_versions.record(ProcessorSpec::KIND, name, catalog.version);
     }
-    Ok((Response::Processor { version, is_new: same.is_none() }, changed))
+    Ok((Response::Processor { version, is_new }, changed))
 }
 
+/// Checks that one more module fits the limits on the number and the bytes of all processors' versions.
 fn check_capacity(catalog: &Catalog, module: Blob) -> Result<()> {
     const HINT: &str = "remove versions that are no longer used: `embergrid processor remove NAME@VERSION`";
     let versions = || catalog.processors().versions();
     check_limit("versions of processors", versions().count(), MAX_PROCESSOR_VERSIONS)
         .map_err(|error| error.hint(HINT))?;
-    if versions().map(|version| version.module.bytes).sum::<u64>() + module.bytes > MAX_PROCESSOR_BYTES as u64
-    {
+
+    let stored_bytes: u64 = versions().map(|version| version.module.bytes).sum();
+    if stored_bytes + module.bytes > MAX_PROCESSOR_BYTES as u64 {
         let limit = MAX_PROCESSOR_BYTES >> 20;
         return Err(
             Error::conflict(format!("the modules of all processors would exceed {limit} MiB")).hint(HINT)
@@ -52,10 +65,11 @@ fn check_capacity(catalog: &Catalog, module: Blob) -> Result<()> {
     Ok(())
 }
 
-/// Moves aliases, and leaves the others.
+/// Points the given aliases at their versions. Other aliases stay as they are.
 pub(crate) fn set_aliases(catalog: &mut Catalog, name: &str, aliases: &BTreeMap<String, u32>) -> Result<()> {
     let mut processor = Processor::clone(catalog.processors().named(name)?);
     for (alias, version) in aliases {
+        // This fails if the version does not exist.
         catalog.processors().select(&format!("{name}@{version}"))?;
         point(&mut processor, alias, *version)?;
     }
@@ -63,6 +77,7 @@ pub(crate) fn set_aliases(catalog: &mut Catalog, name: &str, aliases: &BTreeMap<
     Ok(())
 }
 
+/// Points an alias at a version, and creates the alias if it is new.
 fn point(processor: &mut Processor, alias: &str, version: u32) -> Result<()> {
     check_alias(alias)?;
     if !processor.aliases.contains_key(alias) {
@@ -72,10 +87,11 @@ fn point(processor: &mut Processor, alias: &str, version: u32) -> Result<()> {
     Ok(())
 }
 
-/// Removes one of several versions.
+/// Removes a version that is not the only one, and that no alias names and no unfinished job runs.
 pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change {
     let removed = catalog.processors().select(&format!("{name}@{version}"))?;
     check_unused(catalog, removed)?;
+
     let mut processor = Processor::clone(catalog.processors().named(name)?);
     if processor.versions.len() == 1 {
         return Err(Error::conflict(format!("{removed} is the only version of the processor"))
@@ -85,6 +101,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         return Err(Error::conflict(format!("the alias `{alias}` names {removed}"))
             .hint("move it first: `embergrid processor alias`"));
     }
+
     processor.versions.remove(&version);
     store(catalog, name, processor);
     Ok((Response::Done, true))
@@ -92,16 +109,14 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
 
 /// Removes a processor with all its versions.
 pub(crate) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
-    catalog
-        .processors()
-        .named(name)?
-        .versions
-        .values()
-        .try_for_each(|version| check_unused(catalog, version))?;
+    for version in catalog.processors().named(name)?.versions.values() {
+        check_unused(catalog, version)?;
+    }
     catalog.stored.processors.0.remove(name);
     Ok(())
 }
 
+/// Refuses a version that an unfinished job runs.
 fn check_unused(catalog: &Catalog, version: &ProcessorVersion) -> Result<()> {
     let reference = version.to_string();
     match jobs::active(catalog).find(|job| job.invocation().is_some_and(|call| call.processor == reference)) {

@@ -1,4 +1,8 @@
-//! OpenID Connect providers and their users.
+//! OpenID Connect providers, and the users who log in through them.
+//!
+//! Nobody creates such a user. A node that has verified a token proposes its claims, and the catalog records
+//! the user with the grants that the provider's spec gives to its groups. The record gives the user an id,
+//! under which it can own jobs and connectors.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,23 +21,29 @@ use crate::{
     state::Catalog,
 };
 
-/// Adds or changes a provider. Its users get the grants that their groups have now. Another issuer has other
-/// users.
+/// Adds or changes a provider. Its recorded users get the grants that their groups have under the new spec.
 pub(crate) fn apply(catalog: &mut Catalog, name: &str, spec: ProviderSpec) -> Result<()> {
+    // A subject identifies a user only within its issuer, so a provider with a new issuer starts without
+    // users.
     if catalog.providers.get(name).is_some_and(|present| present.spec.issuer != spec.issuer) {
         remove(catalog, name)?;
     }
+
     let mut known = match catalog.providers.get(name) {
         Some(present) => present.users.clone(),
-        None => check_limit("providers", catalog.providers.len(), MAX_PROVIDERS).map(|()| BTreeMap::new())?,
+        None => {
+            check_limit("providers", catalog.providers.len(), MAX_PROVIDERS)?;
+            BTreeMap::new()
+        }
     };
-    for one in known.values_mut() {
-        let grants = spec.grants(&one.groups);
-        if grants != one.user.grants {
-            Arc::make_mut(&mut Arc::make_mut(one).user).grants = grants;
-            users::pause_denied_jobs(catalog, &one.user);
+    for record in known.values_mut() {
+        let grants = spec.grants(&record.groups);
+        if grants != record.user.grants {
+            Arc::make_mut(&mut Arc::make_mut(record).user).grants = grants;
+            users::pause_denied_jobs(catalog, &record.user);
         }
     }
+
     catalog.providers.insert(name.to_owned(), Arc::new(Provider { spec: Arc::new(spec), users: known }));
     Ok(())
 }
@@ -44,34 +54,45 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
         message: "a provider needs a local administrator, who can still log in if the provider fails".into(),
         ..error
     })?;
-    let issuer = catalog.providers.get(name).map(|provider| &provider.spec.issuer);
-    match catalog.providers.iter().find(|(other, it)| *other != name && Some(&it.spec.issuer) == issuer) {
-        Some((other, _)) => Err(Error::conflict(format!("the provider `{other}` has the same issuer"))
-            .hint("use one provider, and list further client ids under `audiences`")),
-        None => Ok(()),
-    }
-}
 
-pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
-    let removed = catalog.providers.remove(name).ok_or_else(|| unknown("provider", name))?;
-    removed.users().for_each(|user| users::disown(catalog, user));
+    let issuer = catalog.providers.get(name).map(|provider| &provider.spec.issuer);
+    for (other, provider) in &catalog.providers {
+        if other != name && Some(&provider.spec.issuer) == issuer {
+            return Err(Error::conflict(format!("the provider `{other}` has the same issuer"))
+                .hint("use one provider, and list further client ids under `audiences`"));
+        }
+    }
     Ok(())
 }
 
-/// Records the user of a verified token, if that [is news](Provider::is_news).
+/// Removes a provider with its users, whose jobs are paused.
+pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let removed = catalog.providers.remove(name).ok_or_else(|| unknown("provider", name))?;
+    for user in removed.users() {
+        users::disown(catalog, user);
+    }
+    Ok(())
+}
+
+/// Records the user of a verified token, if its claims [tell anything new](Provider::is_news).
 pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change {
-    let present = catalog.providers.get(&claims.provider).filter(|it| it.spec.issuer == claims.issuer);
-    let changed =
-        || Error::new(Class::Unauthenticated, "the provider of the token was removed during the request");
-    let present = present.ok_or_else(changed)?;
+    let present =
+        catalog.providers.get(&claims.provider).filter(|provider| provider.spec.issuer == claims.issuer);
+    let Some(present) = present else {
+        return Err(Error::new(
+            Class::Unauthenticated,
+            "the provider of the token was removed during the request",
+        ));
+    };
     if !present.is_news(claims) {
         return Ok((Response::User { changed: false }, false));
     }
+
     let mut provider = Provider::clone(present);
     let id = match provider.users.get(&claims.subject) {
         Some(known) => known.user.id,
         None => {
-            make_room(catalog, &mut provider)?;
+            make_space_for_user(catalog, &mut provider)?;
             UserId(take(&mut catalog.next.user, "user")?)
         }
     };
@@ -79,23 +100,29 @@ pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change 
     let user =
         Arc::new(User { id, name, grants: provider.spec.grants(&groups), token: None, previous: None });
     users::pause_denied_jobs(catalog, &user);
+
     let recorded = ProviderUser { user, groups, issued_at: claims.issued_at };
     provider.users.insert(claims.subject.clone(), Arc::new(recorded));
     catalog.providers.insert(claims.provider.clone(), Arc::new(provider));
     Ok((Response::User { changed: true }, true))
 }
 
-/// At the limit, forgets the user with the oldest record among those who own nothing. Its next request
-/// records it again.
-fn make_room(catalog: &Catalog, provider: &mut Provider) -> Result<()> {
+/// Ensures that the provider can record one more user.
+///
+/// At the limit, this evicts the user with the oldest record among those who own no unfinished job and no
+/// connector. That user's next request records it again.
+fn make_space_for_user(catalog: &Catalog, provider: &mut Provider) -> Result<()> {
     let owns_nothing = |id: UserId| {
         catalog.jobs().all(|job| job.owner != Some(id) || job.state.is_over())
             && catalog.connector_authors.iter().all(|(author, _)| *author != id)
     };
+
     if provider.users.len() >= MAX_PROVIDER_USERS {
         let idle = provider.users.iter().filter(|(_, known)| owns_nothing(known.user.id));
         let oldest = idle.min_by_key(|(_, known)| known.issued_at).map(|(subject, _)| subject.clone());
-        provider.users.retain(|subject, _| Some(subject) != oldest.as_ref());
+        if let Some(subject) = oldest {
+            provider.users.remove(&subject);
+        }
     }
     check_limit("users of this provider", provider.users.len(), MAX_PROVIDER_USERS)
 }

@@ -1,5 +1,14 @@
 //! Restarts of nodes with disks, and the recovery of partitions that have no complete replica left (protocol
 //! rules 39 to 42).
+//!
+//! A restarted node reports for each replica whether its disk still has every entry that it acknowledged. A
+//! complete replica keeps its role. An incomplete one, as after a loss of power, leaves the partition, and
+//! its node becomes a *former holder*: it keeps the copy, but does not count as a replica.
+//!
+//! When the last replica has left in this way, the partition is recovered. Each former holder *offers* the
+//! end of its log, and the copy that reaches furthest begins the next *generation* of the partition. That
+//! copy may lack the last acknowledged writes. The new generation therefore skips far ahead in its seqs, so
+//! that a row version which a client has seen is never given to another write.
 
 use std::sync::Arc;
 
@@ -16,19 +25,22 @@ use crate::{
     state::Catalog,
 };
 
-/// The seqs that a recovery skips: more than a partition can have used beyond any copy of it, which is a year
-/// at 35,000 entries a second. So no ceiling has to be synced in advance.
+/// The number of seqs that a recovery skips. It is more than a partition can have used beyond any copy of it:
+/// a year's worth at 35,000 entries a second. So no upper bound on the seqs has to be synced in advance.
 pub(super) const SKIPPED_SEQS: u64 = 1 << 40;
 
-/// A node has restarted and found this on its disk. Returns whether anything changed.
+/// Updates a partition after `node` has restarted and `found` this replica on its disk. Returns whether the
+/// configuration must begin a new epoch.
 pub(super) fn restart(held: &mut Configuration, node: NodeId, found: FoundReplica) -> bool {
     let is_holder = held.in_sync.iter().chain(&held.eligible).any(|replica| replica.node == node);
     if !is_holder {
         let is_concerned = held.replica_at(node).is_some() || held.former_holder(node).is_some();
         held.learners.retain(|learner| learner.node != node);
-        held.former.iter_mut().filter(|former| former.node == node).for_each(|former| former.offer = None);
+        // An offer from before the restart may no longer describe the node's disk.
+        set_offer(held, node, None);
         return is_concerned;
     }
+
     match integrity(held, found) {
         Integrity::Complete if !Mutant::RestartIsDeparture.is_on() => resume(held, node),
         Integrity::Unsynced if Mutant::TrustsUnsynced.is_on() => resume(held, node),
@@ -37,30 +49,35 @@ pub(super) fn restart(held: &mut Configuration, node: NodeId, found: FoundReplic
     true
 }
 
-/// The integrity of a holder. Rows that a generation has inherited cannot be missing without damage.
+/// The integrity of an in-sync or eligible replica, corrected by what the catalog knows.
+///
+/// A generation that began with a recovery has inherited the rows of a copy. The disk must have either the
+/// present generation or exactly that copy, and is damaged otherwise.
 fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
-    let has = |generation| found.generation == Some(generation);
-    match held.start.inherited {
-        Some(inherited) if !has(inherited.generation) && !has(held.generation) => Integrity::Damaged,
-        // Another copy of the generation before would pass for the inherited one: both begin at the same
-        // position.
-        Some(inherited) if !has(held.generation) && found.end.is_some_and(|end| end != inherited) => {
-            Integrity::Damaged
-        }
-        _ => found.integrity,
+    let Some(inherited) = held.start.inherited else { return found.integrity };
+    if found.generation == Some(held.generation) {
+        return found.integrity;
     }
+
+    // The end of the log is compared too. Another copy of the same generation would otherwise pass for the
+    // inherited one, because the new generation begins at the same position on either.
+    let is_inherited_copy =
+        found.generation == Some(inherited.generation) && found.end.is_none_or(|end| end == inherited);
+    if is_inherited_copy { found.integrity } else { Integrity::Damaged }
 }
 
-/// A complete replica keeps its role. A primary begins a new tenure: it may have sent entries that it had not
-/// logged.
+/// Lets a complete replica keep its role. A primary is promoted again, which begins a new tenure, because it
+/// may have sent entries that it had not logged.
 fn resume(held: &mut Configuration, node: NodeId) {
     if held.primary_node() == Some(node) {
         held.promote(node);
     }
 }
 
-/// An incomplete replica becomes a former holder. If it was the last one, a recovery begins, unless it is
-/// damaged: then more than the promised second may be missing, which only an operator can accept.
+/// Turns an incomplete replica into a former holder, and begins a recovery if it was the last replica.
+///
+/// A damaged replica begins none. A loss of power costs at most the promised second of writes, but damaged
+/// files may lack any amount, which only an operator can accept.
 fn depart(held: &mut Configuration, node: NodeId, integrity: Integrity) {
     held.remove_node(node);
     held.remember(node);
@@ -68,25 +85,36 @@ fn depart(held: &mut Configuration, node: NodeId, integrity: Integrity) {
     held.is_recovering = held.replicas().next().is_none() && integrity != Integrity::Damaged;
 }
 
-/// Records what a former holder has.
+/// Records the copy that a former holder offers for the recovery.
 pub(super) fn offer(held: &mut Configuration, node: NodeId, offer: Offer) -> Result<()> {
     if !held.awaits_offer(node) {
         return Err(Error::conflict(format!("no offer of the node {node} is awaited")));
     }
-    held.former.iter_mut().filter(|former| former.node == node).for_each(|former| former.offer = Some(offer));
+    set_offer(held, node, Some(offer));
     Ok(())
+}
+
+fn set_offer(held: &mut Configuration, node: NodeId, offer: Option<Offer>) {
+    for former in &mut held.former {
+        if former.node == node {
+            former.offer = offer;
+        }
+    }
 }
 
 /// Ends the recoveries that have all their offers: the best copy begins the next generation.
 pub(super) fn recover_partitions(catalog: &mut Catalog) {
     for partition in 0..catalog.configurations.len() {
         let held = &catalog.configurations[partition];
-        // The next generation would discard a diverged copy, about which an operator decides first.
-        if !held.is_recovering
-            || held.former.iter().any(|former| is_missed(catalog, former) || former.has_diverged())
-        {
+        if !held.is_recovering {
             continue;
         }
+        // Besides missing offers, a diverged copy (one with committed entries that the partition lacks)
+        // delays the recovery. The next generation would discard it, so an operator decides about it first.
+        if held.former.iter().any(|former| owes_offer(catalog, former) || former.has_diverged()) {
+            continue;
+        }
+
         let offers = held.former.iter().filter_map(|former| Some((former.offer?, former.node)));
         let best = if Mutant::RecoversOldest.is_on() { offers.min() } else { offers.max() };
         let next = match best {
@@ -94,6 +122,7 @@ pub(super) fn recover_partitions(catalog: &mut Catalog) {
                 start: next_start(held, offer),
                 ..renewed(held, fresh_replica(&mut catalog.next.join, node))
             },
+            // Nobody has a copy to offer, so the partition stays lost until an operator resets it.
             None => Configuration { is_recovering: false, ..held.clone() },
         };
         catalog.stored.connectors.pass_on_watermarks(partition, held.generation, next.generation);
@@ -101,12 +130,15 @@ pub(super) fn recover_partitions(catalog: &mut Catalog) {
     }
 }
 
-fn is_missed(catalog: &Catalog, former: &FormerHolder) -> bool {
+/// Whether a recovery must wait for the offer of a former holder: its copy may be the newest, or its node is
+/// up and will answer.
+fn owes_offer(catalog: &Catalog, former: &FormerHolder) -> bool {
     let is_awaited = former.is_awaited && !Mutant::RecoversWithoutSilent.is_on();
     former.offer.is_none() && (is_awaited || catalog.is_up(former.node))
 }
 
-/// The start of the generation after this one.
+/// The start of the next generation, which inherits the offered copy and skips [`SKIPPED_SEQS`] beyond all
+/// known seqs.
 pub(super) fn next_start(held: &Configuration, offer: Offer) -> GenerationStart {
     let inherited = match offer {
         Offer::UpTo(end) => Some(end),
@@ -131,6 +163,7 @@ mod tests {
             Configuration { eligible: vec![second], ..Configuration::sole(Generation(1), Epoch(1), first) };
         depart(&mut held, first.node, Integrity::Unsynced);
         assert!(!held.is_recovering);
+
         held.promote(second.node);
         depart(&mut held, second.node, Integrity::Unsynced);
         assert!(held.is_recovering);

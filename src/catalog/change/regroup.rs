@@ -2,6 +2,10 @@
 //!
 //! The node's log may lack the last commands of the old cluster, although its rows and its clients may
 //! reflect them. So every counter skips ahead, and no id or version of the old cluster is reused.
+//!
+//! This takes two steps. `embergrid cluster force-new` calls [`Catalog::regroup`] on the catalog of the
+//! surviving node. When that node starts and reports its disk, [`skip_versions`] does the same for the
+//! counters of the partitions.
 
 use std::sync::Arc;
 
@@ -27,24 +31,31 @@ impl Catalog {
             return Err(Error::conflict(format!("the node {survivor} is not a member of its cluster"))
                 .hint("use the data directory of another node"));
         }
+
         self.cluster = cluster;
         self.members.retain(|node, _| *node == survivor);
         self.restart = None;
-        Arc::make_mut(&mut self.configurations).iter_mut().for_each(|held| keep_only(held, survivor));
+        for held in Arc::make_mut(&mut self.configurations) {
+            keep_only(held, survivor);
+        }
+
         self.version.0 += u64::from(SKIPPED_IDS);
         let next = &mut self.next;
         for id in [&mut next.map, &mut next.schema, &mut next.binding, &mut next.job] {
             *id = id.saturating_add(SKIPPED_IDS);
         }
         next.session = next.session.saturating_add(SKIPPED_SESSIONS);
+
         self.is_forced = true;
         bump_placement(self);
         Ok(())
     }
 }
 
-/// Removes all other nodes. If the survivor's copy is known to be behind, only an operator can accept it
-/// (protocol rule 41).
+/// Removes all nodes but the survivor from a partition.
+///
+/// The partition is lost unless the survivor's replica is in sync or eligible, and so has every committed
+/// entry. A copy that is known to be behind is kept, but only an operator can accept it (protocol rule 41).
 fn keep_only(held: &mut Configuration, survivor: NodeId) {
     if held.in_sync.iter().chain(&held.eligible).any(|replica| replica.node == survivor) {
         held.promote(survivor);
@@ -59,37 +70,49 @@ fn keep_only(held: &mut Configuration, survivor: NodeId) {
     held.begin_epoch();
 }
 
-/// At the survivor's first start, has its complete replicas begin a new generation, whose versions leap
-/// (protocol rule 42): the old cluster may have gone on without it. Not earlier, because only the start tells
-/// which replicas are damaged.
+/// At the survivor's first start, lets each of its complete replicas begin a new generation through a
+/// recovery. Does nothing at any other start.
+///
+/// The old cluster may have gone on without the survivor, and a recovery skips the row versions that it may
+/// have used (protocol rule 42). This cannot happen earlier, because only the start tells which replicas are
+/// damaged.
 pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Option<&Inventory>) {
-    if !std::mem::take(&mut catalog.is_forced) || !catalog.member(survivor).is_some_and(Member::is_durable) {
+    let is_first_start = std::mem::take(&mut catalog.is_forced);
+    if !is_first_start || !catalog.member(survivor).is_some_and(Member::is_durable) {
         return;
     }
-    found.into_iter().for_each(|found| catch_up(catalog, found));
+    if let Some(found) = found {
+        catch_up(catalog, found);
+    }
+
     for held in Arc::make_mut(&mut catalog.configurations) {
         if !held.is_lost() {
             held.lose();
             held.remember(survivor);
             held.is_recovering = true;
         }
-        // The survivor's marks may name a generation that its catalog lacks. Events below a mark would be
-        // skipped (rule 64).
+        // The delivery watermarks on the survivor's disk may name a generation that its catalog lacks. Events
+        // below a watermark count as delivered, so those of a lower generation would be skipped (rule 64).
         held.generation.0 = held.generation.0.saturating_add(SKIPPED_IDS);
         held.begin_epoch();
     }
     bump_placement(catalog);
 }
 
-/// Raises the counters to those of the rows, which are later if the log was put back from a copy.
+/// Raises the catalog's version, generations and epochs to those that the replicas on disk have seen. These
+/// are later if the catalog's log was put back from a copy.
 fn catch_up(catalog: &mut Catalog, found: &Inventory) {
     if catalog.version <= found.catalog {
         catalog.version.0 = found.catalog.0 + 1;
     }
+
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for (partition, replica) in &found.replicas {
-        if let Some((held, end)) = configurations.get_mut(usize::from(partition.0)).zip(replica.end) {
-            (held.generation, held.epoch) = (held.generation.max(end.generation), held.epoch.max(end.epoch));
+        if let Some(held) = configurations.get_mut(usize::from(partition.0))
+            && let Some(end) = replica.end
+        {
+            held.generation = held.generation.max(end.generation);
+            held.epoch = held.epoch.max(end.epoch);
         }
     }
 }

@@ -1,4 +1,8 @@
-//! Resets lost partitions: they begin a new generation, with the best copy that is left, or empty.
+//! Resets lost partitions, for `embergrid cluster reset-lost`.
+//!
+//! A partition is *lost* when no replica with all its committed entries is left. It then serves nothing until
+//! an operator accepts the loss (protocol rule 6). A reset begins a new *generation* of the partition: from
+//! the best older copy that a running node keeps on disk, or else empty.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,42 +19,51 @@ use crate::{
     state::Catalog,
 };
 
+/// Resets all lost partitions. With `unavailable`, also resets those whose replicas are all on nodes that are
+/// down, and so gives up the rows that these may still have.
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let up = catalog.up();
     // Learners do not count: they do not have all rows.
     let is_silent = |held: &Configuration| {
         held.in_sync.iter().chain(&held.eligible).all(|replica| !up.contains(&replica.node))
     };
-    let is_given_up = |held: &Configuration| held.is_lost() || unavailable && is_silent(held);
+    let is_given_up = |held: &Configuration| held.is_lost() || (unavailable && is_silent(held));
     let partitions: Vec<usize> = (0..catalog.configurations.len())
         .filter(|partition| is_given_up(&catalog.configurations[*partition]))
         .collect();
     if partitions.is_empty() {
         return Ok((Response::Reset { partitions: 0 }, false));
     }
+
+    // Empty partitions go to the nodes that may get replicas or, if there are none, to any that is up.
     let staying = catalog.staying();
     let mut loads = catalog.loads(if staying.is_empty() { up.clone() } else { staying });
     let next_join = &mut catalog.next.join;
     let configurations = Arc::make_mut(&mut catalog.configurations);
-    for partition in &partitions {
-        let generation = configurations[*partition].generation;
-        catalog.stored.connectors.pass_on_watermarks(*partition, generation, GIVEN_UP);
-        if configurations[*partition].former.iter().any(|former| up.contains(&former.node)) {
-            recover_among(&mut configurations[*partition], &up);
+    for &partition in &partitions {
+        let held = &mut configurations[partition];
+        // The next generation may lack records that sources have already read.
+        catalog.stored.connectors.pass_on_watermarks(partition, held.generation, GIVEN_UP);
+
+        if held.former.iter().any(|former| up.contains(&former.node)) {
+            recover_among(held, &up);
             continue;
         }
+
         let node = loads
             .next_primary()
             .ok_or_else(|| Error::unavailable("no node is up that could hold a partition"))?;
         loads.add_primary(node);
-        configurations[*partition] = renewed(&configurations[*partition], fresh_replica(next_join, node));
+        *held = renewed(held, fresh_replica(next_join, node));
     }
+
     bump_placement(catalog);
-    // It fits: a cluster has at most 4,096 partitions.
+    // The count fits: a cluster has at most 4,096 partitions.
     Ok((Response::Reset { partitions: partitions.len() as u16 }, false))
 }
 
-/// Has a partition recovered from the former holders that are up, without waiting for others.
+/// Begins the recovery of a partition from the older copies on nodes that are up, without waiting for other
+/// nodes.
 fn recover_among(held: &mut Configuration, up: &BTreeSet<NodeId>) {
     held.lose();
     held.former.retain(|former| up.contains(&former.node));
@@ -62,7 +75,8 @@ fn recover_among(held: &mut Configuration, up: &BTreeSet<NodeId>) {
 pub(super) fn renewed(configuration: &Configuration, replica: Replica) -> Configuration {
     let generation = Generation(configuration.generation.0 + 1);
     let mut next = Configuration::sole(generation, Epoch(configuration.epoch.0 + 1), replica);
-    // Versions that a recovery or a restore has raised stay so.
+    // If a recovery or a restore has raised the row versions, the new generation must not fall back below
+    // them.
     if configuration.start.seq.0 > 0 {
         next.start = next_start(configuration, Offer::Nothing);
     }

@@ -1,4 +1,9 @@
 //! The beginning and the end of a planned restart (protocol rule 48).
+//!
+//! A node that stops is normally *drained*: its replicas are copied to other nodes. A node that keeps its
+//! rows on disk can announce a restart instead. It then only hands over its primaries, and the cluster waits
+//! for it without moving any replica. The cluster waits for one node at a time, which `Catalog::restart`
+//! names.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::NodeId;
@@ -13,13 +18,15 @@ use crate::{
     state::Catalog,
 };
 
-/// A node will stop and come back. It is drained instead if it keeps no rows on disk, or if another node is
-/// stopping too.
+/// Records that a node will stop and come back. It is drained instead if it keeps no rows on disk, or if
+/// another node is stopping too.
 pub(super) fn begin(catalog: &mut Catalog, restart: Restart) -> Change {
     let member = member_at(catalog, restart.node, restart.incarnation)?;
     if member.draining {
         return Ok((Response::Node { changed: false }, false));
     }
+
+    // The node is marked as draining in either case. Only `restart` keeps its replicas from being moved.
     let is_awaited = member.stays() && member.is_durable() && !is_any_stopping(catalog);
     let drained = drain(catalog, restart.node, restart.incarnation)?;
     catalog.restart = is_awaited.then_some(restart);
@@ -31,12 +38,13 @@ fn is_any_stopping(catalog: &Catalog) -> bool {
     let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
     let is_stopping = |member: &Member| {
         let node = member.node.id;
-        !member.stays() && (catalog.is_restarting(node) || member.is_up() && holds(node))
+        !member.stays() && (catalog.is_restarting(node) || (member.is_up() && holds(node)))
     };
     catalog.members().any(is_stopping)
 }
 
-/// The node is back, or its time is up.
+/// Ends a restart, because the node is back or its time is up. Does nothing if that restart has ended
+/// already.
 pub(super) fn end(catalog: &mut Catalog, restart: Restart) -> Change {
     let changed = catalog.restart == Some(restart);
     if changed {
@@ -46,7 +54,7 @@ pub(super) fn end(catalog: &mut Catalog, restart: Restart) -> Change {
     Ok((Response::Node { changed }, false))
 }
 
-/// A node has failed. The cluster waits for no other one any more.
+/// Stops waiting for a restarting node when a different `node` has failed.
 pub(super) fn note_failure(catalog: &mut Catalog, node: NodeId) {
     if !catalog.is_restarting(node) && !Mutant::WaitsAfterSecondFailure.is_on() {
         stop_waiting(catalog);
@@ -55,7 +63,10 @@ pub(super) fn note_failure(catalog: &mut Catalog, node: NodeId) {
 
 /// Ends the wait. A node that still runs is drained from now on; one that has stopped counts as failed.
 pub(super) fn stop_waiting(catalog: &mut Catalog) {
-    if let Some(member) = catalog.restart.take().and_then(|restart| catalog.members.get_mut(&restart.node)) {
-        member.draining &= member.is_up();
+    let Some(restart) = catalog.restart.take() else { return };
+    if let Some(member) = catalog.members.get_mut(&restart.node)
+        && !member.is_up()
+    {
+        member.draining = false;
     }
 }

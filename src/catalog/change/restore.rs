@@ -1,4 +1,12 @@
 //! Restores the metadata of a backup (protocol rule 53).
+//!
+//! The restore of a whole backup needs an empty cluster, and is a sequence of [`RestoreStep`]s. The first
+//! raises the row versions above those of the backup. `Begin` installs the backup's definitions and *opens*
+//! the restore, and further steps add the rest of the metadata. The rows are then loaded, which does not
+//! involve this module. `End` or `Abort` closes the restore.
+//!
+//! While a restore is open, `Catalog::restoring` is set and the definitions are frozen. `restore_map` has the
+//! variant that restores a single map into a running cluster.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,6 +27,7 @@ use crate::{
     state::Catalog,
 };
 
+/// Applies one step of a restore.
 pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
     match step {
         RestoreStep::RaiseVersions(seq) => raise_versions(catalog, *seq)?,
@@ -45,10 +54,11 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
 }
 
 /// Refuses definitions, jobs and the commands of connectors while a restore is open: the rows that are yet to
-/// come need the backup's definitions. The restore of one map refuses only those that concern it.
+/// come need the backup's definitions. The restore of one map refuses only the commands that concern that
+/// map.
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
     let Some(restoring) = &catalog.restoring else { return Ok(()) };
-    let is_refused = command.changes_data_resources()
+    let may_interfere = command.changes_data_resources()
         || matches!(
             command,
             Command::AddModel { .. }
@@ -60,18 +70,34 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::SetReference { .. }
         )
         || (matches!(command, Command::Connector(_)) && restoring.fills_cluster());
-    let spares = |restored| {
+    if !may_interfere {
+        return Ok(());
+    }
+
+    // To see whether the command concerns the restored map, try it on a copy. A command that fails there is
+    // let through, so that the caller gets its own error.
+    if let Some(restored) = &restoring.map {
         let mut after = Catalog { restoring: None, ..catalog.clone() };
-        super::apply(&mut after, command).is_err() || restore_map::is_untouched(restored, catalog, &after)
-    };
-    if is_refused && !restoring.map.as_ref().is_some_and(spares) { check_closed(catalog) } else { Ok(()) }
+        if super::apply(&mut after, command).is_err() || restore_map::is_untouched(restored, catalog, &after)
+        {
+            return Ok(());
+        }
+    }
+    check_closed(catalog)
 }
 
+/// Fails with a conflict while a restore is open.
 fn check_closed(catalog: &Catalog) -> Result<()> {
-    catalog.restoring.as_ref().map_or(Ok(()), |open| Err(Error { class: Class::Conflict, ..open.refusal() }))
+    match &catalog.restoring {
+        Some(open) => Err(Error { class: Class::Conflict, ..open.refusal() }),
+        None => Ok(()),
+    }
 }
 
-/// A map's id never changes its meaning for a client, so none may have seen those of the backup.
+/// Checks that the cluster has no resources other than users, and has never had a map.
+///
+/// The restored maps keep their ids, and an id must never change its meaning for a client. The ids that an
+/// aborted restore has used do not count, because no client could open those maps.
 fn check_empty(catalog: &Catalog) -> Result<()> {
     check_closed(catalog)?;
     if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1)))
@@ -80,25 +106,32 @@ fn check_empty(catalog: &Catalog) -> Result<()> {
         return Err(Error::conflict(
             "the cluster is not empty: it has resources other than users, or has had maps",
         )
-        .hint("restore into a new cluster, whose nodes start with empty data directories; or restore one map with `--map`"));
+        .hint(
+            "restore into a new cluster, whose nodes start with empty data directories; or restore one map \
+             with `--map`",
+        ));
     }
     Ok(())
 }
 
-/// No resources. The ids of splits stay used, because a partition that is behind may still have their
-/// watermarks.
+/// The stored resources with everything removed. The ids of splits stay used, because a partition that is
+/// behind may still have their watermarks.
 fn emptied(stored: &Stored) -> Stored {
     let connectors = Connectors { last_id: stored.connectors.last_id, ..Connectors::default() };
     Stored { connectors, ..Stored::default() }
 }
 
+/// Begins a new, empty generation of every partition on its present nodes, with seqs far above `seq`, the
+/// highest of the backup.
 fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
     check_empty(catalog)?;
     if !catalog.configurations.iter().all(|held| catalog.has_primary_up(held)) {
         return Err(Error::unavailable("some partitions have no primary")
             .hint("`embergrid cluster status` tells why"));
     }
-    // The cluster of the backup has gone on writing, and clients may still hold its versions (rule 42).
+
+    // The cluster of the backup may have gone on writing, and clients may still hold the row versions that it
+    // gave out. They must not match a restored or later row (protocol rule 42).
     let seq = Seq(seq.0.saturating_add(super::recovery::SKIPPED_SEQS));
     let next_join = &mut catalog.next.join;
     for held in Arc::make_mut(&mut catalog.configurations) {
@@ -113,6 +146,8 @@ fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
     Ok(())
 }
 
+/// Installs the definitions of a backup in an empty cluster, and opens the restore. Connectors and backup
+/// schedules are restored paused.
 fn begin(
     catalog: &mut Catalog,
     backup: u64,
@@ -120,6 +155,7 @@ fn begin(
     ready_series: &BTreeMap<MapId, usize>,
 ) -> Result<()> {
     check_empty(catalog)?;
+
     // The backup is outside input, so its indexes of the maps are rebuilt.
     let maps = || metadata.stored.maps.values();
     catalog.stored = Stored {
@@ -127,6 +163,7 @@ fn begin(
         map_ids: maps().map(|map| (map.name.clone(), map.id)).collect(),
         ..metadata.stored.clone()
     };
+
     let generations = catalog.generations();
     catalog.stored.connectors.pause_restored(&generations);
     catalog.next.map = metadata.next_map;
@@ -134,17 +171,23 @@ fn begin(
     catalog.next.binding = metadata.next_binding;
     catalog.next.job = metadata.next_job;
     for schedule in catalog.stored.schedules.values_mut().map(Arc::make_mut) {
-        (schedule.spec.paused, schedule.last, schedule.error) = (true, None, None);
+        schedule.spec.paused = true;
+        schedule.last = None;
+        schedule.error = None;
     }
+
     catalog.restoring = Some(Arc::new(Restoring { backup, map: None, ready_series: ready_series.clone() }));
     catalog.aborted_below = None;
     Ok(())
 }
 
+/// Adds to the files that a restored source has already read to their end.
 fn add_files(catalog: &mut Catalog, backup: u64, source: &str, files: &[(u64, Arc<str>)]) -> Result<()> {
-    let is_open = catalog.is_restoring(backup);
-    let source = catalog.stored.connectors.sources.get_mut(source).filter(|_| is_open);
-    let source = source.ok_or_else(not_being_restored)?;
+    if !catalog.is_restoring(backup) {
+        return Err(not_being_restored());
+    }
+    let source = catalog.stored.connectors.sources.get_mut(source).ok_or_else(not_being_restored)?;
+
     let mut extended = Source::clone(source);
     remember_files(&mut extended, &[], files)?;
     *source = Arc::new(extended);
@@ -159,8 +202,9 @@ fn close(catalog: &mut Catalog) -> Result<Arc<Restoring>> {
     catalog.restoring.take().ok_or_else(|| Error::conflict("no backup is being restored"))
 }
 
-/// The accounts come in the step that begins to serve the rows. Earlier, they would lock out the client that
-/// restores.
+/// Closes the restore, so that the rows are served, and adds the accounts of a whole backup.
+///
+/// The accounts come only in this last step. Any earlier, they would lock out the client that restores.
 fn end(catalog: &mut Catalog, accounts: &Accounts) -> Result<()> {
     let mut next = catalog.clone();
     if close(&mut next)?.fills_cluster() {
@@ -170,13 +214,15 @@ fn end(catalog: &mut Catalog, accounts: &Accounts) -> Result<()> {
     Ok(())
 }
 
-/// Drops all definitions, which are those of the backup. New maps get new ids, because a partition that is
-/// behind may still have rows under the old ones. Only another restore uses them again: it begins with empty
-/// partitions.
+/// Closes the restore, and drops the definitions that it has installed.
+///
+/// New maps get new ids, because a partition that is behind may still have rows under the old ones. Only
+/// another restore uses those ids again, and it begins with empty partitions.
 fn abort(catalog: &mut Catalog) -> Result<()> {
     if let Some(restored) = &close(catalog)?.map {
         return restore_map::abort(catalog, restored);
     }
+
     catalog.stored = emptied(&catalog.stored);
     catalog.aborted_below = Some(MapId(catalog.next.map));
     Ok(())

@@ -1,4 +1,10 @@
-//! Restores the metadata of one map into a running cluster (protocol rule 104).
+//! Restores the metadata of one map of a backup into a running cluster (protocol rule 104).
+//!
+//! The map comes with its bindings, and with the model versions that they use. A restore replaces nothing: it
+//! is refused if a name is taken. Maps and bindings get new ids, so that no handle or log entry of a dropped
+//! map can reach the restored one. [`RestoredMap`] translates the ids of the backup into the new ones.
+//!
+//! `restore` calls this module for the steps that differ from the restore of a whole backup.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,6 +33,7 @@ pub(super) fn begin(
     ready_series: &BTreeMap<MapId, usize>,
 ) -> Result<()> {
     check_names(catalog, part)?;
+
     let mut next = catalog.clone();
     let stored = &part.metadata.stored;
     let restored = take_ids(&mut next, part)?;
@@ -40,9 +47,11 @@ pub(super) fn begin(
         add_binding(&mut next, binding, &restored);
     }
     next.stored.reference_shares.extend(stored.reference_shares.clone());
+
     maps::check(&next, &part.target.name)
         .and_then(|()| check_lookups(&next, next.map(&part.target.name)?))
         .map_err(|error| error.hint("first restore the maps that it looks up, under their own names"))?;
+
     let ready_series =
         ready_series.iter().filter_map(|(map, ready)| Some((*restored.maps.get(map)?, *ready))).collect();
     next.restoring = Some(Arc::new(Restoring { backup, map: Some(restored), ready_series }));
@@ -50,52 +59,70 @@ pub(super) fn begin(
     Ok(())
 }
 
+/// Refuses the restore if the name of one of its maps or bindings, or the number of a revision, is taken.
 fn check_names(catalog: &Catalog, part: &MapMetadata) -> Result<()> {
-    let maps =
-        part.metadata.stored.maps.values().map(|map| &map.name).filter(|name| catalog.map(name).is_ok());
-    let bindings = part.metadata.stored.bindings.keys().filter(|name| catalog.binding(name).is_ok());
+    let taken = |what: String| {
+        Error::conflict(format!("the cluster has {what}, and a restore replaces nothing"))
+            .hint("restore the map under another name with `--as`, or first delete what has that name")
+    };
+
+    let stored = &part.metadata.stored;
+    if let Some(name) = stored.maps.values().map(|map| &map.name).find(|name| catalog.map(name).is_ok()) {
+        return Err(taken(format!("a map `{name}`")));
+    }
+    if let Some(name) = stored.bindings.keys().find(|name| catalog.binding(name).is_ok()) {
+        return Err(taken(format!("a binding `{name}`")));
+    }
+
     // The numbers of revisions continue over all maps that a binding's name has had.
-    let revisions = part.revisions.iter().filter_map(|(name, numbers)| {
-        let number = catalog.stored.revision_logs.get(name)?.keys().find(|it| numbers.contains(it))?;
-        Some(format!("a revision {number} of a binding `{name}`, on another map"))
-    });
-    let mut taken = maps
-        .map(|name| format!("a map `{name}`"))
-        .chain(bindings.map(|name| format!("a binding `{name}`")))
-        .chain(revisions);
-    taken.next().map_or(Ok(()), |what| {
-        Err(Error::conflict(format!("the cluster has {what}, and a restore replaces nothing"))
-            .hint("restore the map under another name with `--as`, or first delete what has that name"))
-    })
+    for (name, numbers) in &part.revisions {
+        if let Some(log) = catalog.stored.revision_logs.get(name)
+            && let Some(number) = log.keys().find(|number| numbers.contains(number))
+        {
+            return Err(taken(format!("a revision {number} of a binding `{name}`, on another map")));
+        }
+    }
+    Ok(())
 }
 
-/// Maps and bindings get new ids. Those of schemas and jobs are compared only within one map, so rows keep
-/// them, and later ones are higher.
+/// Takes new ids for the restored maps and bindings.
 fn take_ids(catalog: &mut Catalog, part: &MapMetadata) -> Result<RestoredMap> {
     let next = &mut catalog.next;
     let metadata = &part.metadata;
+
+    // The ids of schemas and jobs are compared only within one map, so the restored rows keep them. Later ids
+    // only have to be higher.
     next.schema = next.schema.max(metadata.next_schema);
     next.job = next.job.max(metadata.next_job);
-    let maps = metadata.stored.maps.values().map(|map| Ok((map.id, MapId(take(&mut next.map, "map")?))));
-    let maps = maps.collect::<Result<_>>()?;
+
+    let mut maps = BTreeMap::new();
+    for map in metadata.stored.maps.values() {
+        maps.insert(map.id, MapId(take(&mut next.map, "map")?));
+    }
     check_limit("map ids", next.map as usize - 1, MapId::MAX_MAPS as usize)?;
-    let bindings =
-        part.binding_ids.iter().map(|id| Ok((*id, BindingId(take(&mut next.binding, "binding")?))));
-    Ok(RestoredMap { target: part.target.clone(), maps, bindings: bindings.collect::<Result<_>>()? })
+
+    let mut bindings = BTreeMap::new();
+    for id in &part.binding_ids {
+        bindings.insert(*id, BindingId(take(&mut next.binding, "binding")?));
+    }
+    Ok(RestoredMap { target: part.target.clone(), maps, bindings })
 }
 
-/// Adds the versions that the cluster lacks. The aliases of a model that it has stay as they are.
+/// Adds the versions of a saved model that the cluster lacks. If the cluster has the model, its aliases stay
+/// as they are.
 fn add_versions(catalog: &mut Catalog, name: &str, saved: &Arc<Model>) -> Result<()> {
     let Some(model) = catalog.stored.models.get_mut(name).map(Arc::make_mut) else {
         check_limit("models", catalog.stored.models.len(), MAX_MODELS)?;
         catalog.stored.models.insert(name.to_owned(), saved.clone());
         return Ok(());
     };
+
     for (number, version) in &saved.versions {
         let present = model.versions.entry(*number).or_insert_with(|| version.clone());
-        if (present.digest, &present.inputs, &present.outputs)
-            != (version.digest, &version.inputs, &version.outputs)
-        {
+        let is_same_model = present.digest == version.digest
+            && present.inputs == version.inputs
+            && present.outputs == version.outputs;
+        if !is_same_model {
             return Err(Error::conflict(format!(
                 "the cluster's `{name}@{number}` is another model than the backup's"
             ))
@@ -103,6 +130,7 @@ fn add_versions(catalog: &mut Catalog, name: &str, saved: &Arc<Model>) -> Result
         }
         model.retired.remove(number);
     }
+
     for (number, origin) in &saved.origins {
         model.origins.entry(*number).or_insert_with(|| origin.clone());
     }
@@ -119,32 +147,41 @@ fn add_map(catalog: &mut Catalog, saved: &Map, restored: &RestoredMap) -> Result
         latest_of: saved.latest_of.map(|id| restored.map(id)),
         ..saved.clone()
     };
+
     catalog.resource_versions.record(MapSpec::KIND, &map.name, catalog.version);
     catalog.stored.map_ids.insert(map.name.clone(), map.id);
     catalog.stored.maps.insert(map.id, Arc::new(map));
     Ok(())
 }
 
-/// A binding keeps its model version. It is pinned, as by a rollback, if its alias has moved since; and in a
-/// copy under another name, whose candidate would otherwise keep that alias from moving.
+/// Adds a saved binding under its new ids. It keeps the model version that it had in the backup.
 fn add_binding(catalog: &mut Catalog, saved: &Binding, restored: &RestoredMap) {
-    let mut binding = saved.edited(&|one| {
-        (one.id, one.map) = (restored.binding(one.id), restored.map(one.map));
-        one.former.iter_mut().for_each(|former| former.id = restored.binding(former.id));
+    let mut binding = saved.edited(&|revision| {
+        revision.id = restored.binding(revision.id);
+        revision.map = restored.map(revision.map);
+        for former in &mut revision.former {
+            former.id = restored.binding(former.id);
+        }
     });
-    if let Some(alias) = saved.alias()
-        && (restored.target.map != restored.target.name
-            || catalog.resolve(alias).ok().map(|model| model.version) != saved.model_version)
-    {
-        (binding.spec, binding.is_pinned, binding.left_alias) =
-            (binding.pinned_spec(), true, Some(alias.clone()));
+
+    // A binding that follows an alias is pinned to its version, as by a rollback, if the alias has moved
+    // since the backup. It is also pinned in a copy under another name, where its candidate would otherwise
+    // keep the alias from moving.
+    if let Some(alias) = saved.alias() {
+        let is_copy = restored.target.map != restored.target.name;
+        if is_copy || catalog.resolve(alias).ok().map(|model| model.version) != saved.model_version {
+            binding.spec = binding.pinned_spec();
+            binding.is_pinned = true;
+            binding.left_alias = Some(alias.clone());
+        }
     }
+
     catalog.resource_versions.record(BindingSpec::KIND, &binding.name, catalog.version);
     catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding));
 }
 
-/// Checks that the copied columns have the types that the map's copies have: the other map may have been
-/// defined again.
+/// Checks that each column that the map looks up still has the type of its copy in the map. The other map may
+/// have been dropped and defined again since the backup.
 fn check_lookups(catalog: &Catalog, map: &Map) -> Result<()> {
     let kind = |map: &Map, column: &str| Some(map.schema()?.named(column)?.kind);
     for lookup in map.enrichment.lookups() {
@@ -180,7 +217,8 @@ pub(super) fn is_untouched(restored: &RestoredMap, before: &Catalog, after: &Cat
 /// now.
 pub(super) fn abort(catalog: &mut Catalog, restored: &RestoredMap) -> Result<()> {
     for id in restored.maps.values() {
-        for binding in Vec::from_iter(catalog.bindings_of(*id).map(|binding| binding.name.clone())) {
+        let names: Vec<String> = catalog.bindings_of(*id).map(|binding| binding.name.clone()).collect();
+        for binding in names {
             bindings::delete(catalog, &binding)?;
             catalog.resource_versions.remove(BindingSpec::KIND, &binding);
         }

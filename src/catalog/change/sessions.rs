@@ -1,4 +1,7 @@
-//! Session ids, granted in blocks.
+//! Grants blocks of session ids to nodes.
+//!
+//! A session id identifies a client's writes across retries, so none may be given out twice. Each node gets a
+//! block in advance, and can then open sessions without asking the control group (protocol rule 11).
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, SessionId};
@@ -6,11 +9,13 @@ use embergrid_types::{Error, SessionId};
 use super::Change;
 use crate::{command::Response, limits::MAX_SESSION_BLOCK, state::Catalog};
 
+/// Grants the next `count` ids.
 pub(super) fn grant(catalog: &mut Catalog, count: u32) -> Change {
     if !(1..=MAX_SESSION_BLOCK).contains(&count) {
         return Err(Error::invalid(format!("a block of {count} sessions cannot be granted"))
             .hint(format!("blocks have 1 to {MAX_SESSION_BLOCK}")));
     }
+
     let first = catalog.next.session;
     let next = first
         .checked_add(u64::from(count))

@@ -1,4 +1,7 @@
-//! Users and their access tokens.
+//! Local users, their grants and their access tokens. The catalog keeps only the digest of a token.
+//!
+//! A job runs with the grants of its owner, so a user's jobs are paused when the user is removed or loses a
+//! grant that they need. A cluster with users always keeps an administrator, who can manage the others.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,7 +22,8 @@ use crate::{
     state::Catalog,
 };
 
-/// Changes the grants of a user, or adds one with this token. [`check_administrator`] completes it.
+/// Changes the grants of a user, or adds a user with this token. The caller must call [`check_administrator`]
+/// once all users of the change are applied.
 pub(crate) fn apply(
     catalog: &mut Catalog,
     name: &str,
@@ -30,6 +34,7 @@ pub(crate) fn apply(
         return Err(Error::invalid(format!("the user `{name}` cannot have {} grants", grants.len()))
             .hint(format!("a user has 1 to {MAX_GRANTS}")));
     }
+
     let user = match catalog.users.get(name) {
         Some(present) => User { grants, ..User::clone(present) },
         None => {
@@ -44,6 +49,7 @@ pub(crate) fn apply(
             }
         }
     };
+
     pause_denied_jobs(catalog, &user);
     catalog.users.insert(name.to_owned(), Arc::new(user));
     Ok(())
@@ -55,7 +61,7 @@ pub(super) fn pause_denied_jobs(catalog: &mut Catalog, user: &User) {
     jobs::pause_all(catalog, is_denied, &format!("its user `{}` has lost a grant that it needs", user.name));
 }
 
-/// Pauses the jobs of a user who was removed, and takes it off its connectors.
+/// Pauses the jobs of a user who was removed, and takes the user off the authors of its connectors.
 pub(super) fn disown(catalog: &mut Catalog, user: &User) {
     catalog.connector_authors.retain(|(author, _)| *author != user.id);
     jobs::pause_all(
@@ -65,7 +71,7 @@ pub(super) fn disown(catalog: &mut Catalog, user: &User) {
     );
 }
 
-/// Checks that one of the users can manage them.
+/// Checks that at least one user is an administrator.
 pub(crate) fn check_administrator(catalog: &Catalog) -> Result<()> {
     if catalog.users().any(|user| user.is_administrator()) {
         return Ok(());
@@ -76,6 +82,8 @@ pub(crate) fn check_administrator(catalog: &Catalog) -> Result<()> {
     .hint("add one first: `embergrid user add admin --can all`"))
 }
 
+/// Replaces a user's access token. The old one stays valid for `overlap_ms` milliseconds from `at`. Repeating
+/// the command changes nothing.
 pub(super) fn rotate(
     catalog: &mut Catalog,
     name: &str,
@@ -91,14 +99,19 @@ pub(super) fn rotate(
         return Err(Error::invalid("a replaced token cannot stay valid for so long")
             .hint(format!("at most {} s", MAX_TOKEN_OVERLAP_MS / 1000)));
     }
-    // It fits: the limit was checked.
+
+    // The cast cannot overflow: the limit was checked above.
     let expires_at = Timestamp(at.0.saturating_add(overlap_ms as i64));
-    let previous = present.token.filter(|_| overlap_ms > 0).map(|token| PreviousToken { token, expires_at });
+    let previous = match present.token {
+        Some(token) if overlap_ms > 0 => Some(PreviousToken { token, expires_at }),
+        _ => None,
+    };
     let rotated = User { token: Some(token), previous, ..User::clone(present) };
     catalog.users.insert(name.to_owned(), Arc::new(rotated));
     Ok((Response::User { changed: true }, true))
 }
 
+/// Removes a user, unless it is the last administrator.
 pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
     let removed = user(catalog, name)?.clone();
     let mut others = catalog.users().filter(|user| user.name != name);
@@ -106,13 +119,14 @@ pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
         return Err(Error::conflict(format!("the user `{name}` is the last administrator"))
             .hint("add another one first: `embergrid user add NAME --can all`"));
     }
+
     catalog.users.remove(name);
     disown(catalog, &removed);
     Ok(())
 }
 
-/// Refuses a command whose user was removed after it was authorized: the removal has missed its jobs and
-/// connectors.
+/// Refuses a command whose user was removed after the command was authorized. The removal has already
+/// disowned that user's jobs and connectors, and would miss those that this command adds.
 pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
     let author = match command {
         Command::Apply(ChangeSet { by, .. })
@@ -124,6 +138,7 @@ pub(super) fn check_author(catalog: &Catalog, command: &Command) -> Result<()> {
         ) => *adopter,
         _ => None,
     };
+
     if author.is_some_and(|id| catalog.user_by_id(id).is_none()) {
         return Err(Error::new(
             Class::Unauthenticated,

@@ -1,4 +1,4 @@
-//! Adaptive failure timeouts.
+//! Adaptive failure timeouts, which give a slow peer more time before its silence counts as a failure.
 
 /// The timeout, as a multiple of the longest recent gap.
 const GAP_FACTOR: u64 = 2;

@@ -1,4 +1,12 @@
 //! The configuration of a partition: its replicas and their roles.
+//!
+//! Partitions replicate in the style of PacificA. Consensus, in the control group, decides only which nodes
+//! hold a partition. The *primary* then replicates entries to the *in-sync set*, the replicas that must
+//! acknowledge each one before it commits. Every replica has a *join id*, so that a node that leaves and
+//! returns is not mistaken for the replica that it was.
+//!
+//! The control leader's supervisor and the partition's own replicas propose [`Step`]s. A step applies only to
+//! the epoch for which it was decided, so a proposal that rests on an outdated configuration is refused.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm};
@@ -38,8 +46,8 @@ pub struct Configuration {
     pub former: Vec<FormerHolder>,
     /// No replica is in sync, and the best copy of the former holders will begin the next generation.
     pub is_recovering: bool,
-    /// An unverified primary that may not proceed without the other copies, because its data directory is
-    /// stale (rule 46).
+    /// A primary that has restarted from a stale data directory, and so may not proceed until it has compared
+    /// its log with the other copies (rule 46).
     pub distrusted: Option<JoinId>,
     /// The start of the current generation.
     pub start: GenerationStart,
@@ -125,8 +133,8 @@ pub enum Step {
         /// Whether the primary lacks committed entries, which no crash explains.
         is_stale: bool,
     },
-    /// Lets an unverified primary proceed without the unreachable copies, unless its data directory is stale.
-    /// Proposed by that primary.
+    /// Lets a primary that has restarted from disk proceed without comparing its log with the unreachable
+    /// copies, unless its data directory is stale. Proposed by that primary.
     Waive {
         /// The end of its log.
         end: Position,
@@ -243,14 +251,17 @@ impl Configuration {
 
     /// Makes the replica on `node` the primary. An eligible replica becomes the only in-sync one.
     pub(crate) fn promote(&mut self, node: NodeId) {
-        self.handed_over &= Mutant::StaysHandedOver.is_on();
+        if !Mutant::StaysHandedOver.is_on() {
+            self.handed_over = false;
+        }
         self.tenure += 1;
         self.forget(node);
         self.successor = None;
+
         if let Some(successor) = self.in_sync.iter().find(|replica| replica.node == node) {
             self.primary = successor.join;
-        } else if let Some(at) = self.eligible.iter().position(|replica| replica.node == node) {
-            let successor = self.eligible.remove(at);
+        } else if let Some(index) = self.eligible.iter().position(|replica| replica.node == node) {
+            let successor = self.eligible.remove(index);
             self.primary = successor.join;
             // The previous in-sync replicas have every committed entry too, and nothing can commit while the
             // in-sync set is too small.
@@ -273,11 +284,10 @@ impl Configuration {
     /// Removes a replica from the in-sync set. It becomes eligible if the set is then too small to commit
     /// (rule 4).
     pub(crate) fn take_out(&mut self, join: JoinId, min_in_sync: usize) {
-        if let Some(at) = self.in_sync.iter().position(|replica| replica.join == join) {
-            let replica = self.in_sync.remove(at);
-            if self.in_sync.len() < min_in_sync || Mutant::MakesAllEligible.is_on() {
-                self.eligible.push(replica);
-            }
+        let Some(index) = self.in_sync.iter().position(|replica| replica.join == join) else { return };
+        let replica = self.in_sync.remove(index);
+        if self.in_sync.len() < min_in_sync || Mutant::MakesAllEligible.is_on() {
+            self.eligible.push(replica);
         }
     }
 }

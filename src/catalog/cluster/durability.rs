@@ -1,4 +1,7 @@
 //! Durability settings, and what a node reports of its disk when it starts.
+//!
+//! A starting node sends its [`Inventory`] to the control group. A replica that still has every entry that it
+//! acknowledged stays in its partition's in-sync set, and any other leaves it (protocol rule 39).
 
 use std::collections::BTreeMap;
 
@@ -74,18 +77,27 @@ impl Inventory {
 
     /// The same replicas in a directory that is known to be an old copy.
     pub fn outdated(mut self) -> Self {
-        self.replicas.values_mut().for_each(|replica| replica.integrity = Integrity::Damaged);
+        for replica in self.replicas.values_mut() {
+            replica.integrity = Integrity::Damaged;
+        }
         Inventory { others: Integrity::Damaged, ..self }
     }
 
-    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A
-    /// forced cluster accepts that: its counters leap.
+    /// Whether the replicas were written under a later catalog than `catalog`, which must then be an old
+    /// copy. A cluster that was forced from one node's log accepts that, because its counters leap ahead.
     pub fn is_later_than(&self, catalog: &Catalog) -> bool {
-        let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
-            let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));
-            found.end.map(|end| (end.generation, end.epoch)) > known
-        };
-        !catalog.is_forced && (self.catalog > catalog.version || self.replicas.iter().any(is_later))
+        if catalog.is_forced {
+            return false;
+        }
+        if self.catalog > catalog.version {
+            return true;
+        }
+
+        self.replicas.iter().any(|(partition, found)| {
+            let on_disk = found.end.map(|end| (end.generation, end.epoch));
+            let in_catalog = catalog.configuration(*partition).map(|known| (known.generation, known.epoch));
+            on_disk > in_catalog
+        })
     }
 
     /// The state of a partition on this disk.

@@ -1,4 +1,8 @@
 //! Rolling upgrades (protocol rule 44): a cluster uses the newest format that all its nodes know.
+//!
+//! Each node registers the [`Format`] of its release when it starts. The control leader activates the next
+//! format once all nodes have it. Until then, no node may propose a command that the older release could not
+//! decode.
 
 use std::fmt;
 
@@ -32,7 +36,7 @@ impl fmt::Display for Format {
 }
 
 impl Command {
-    /// The format that has introduced it.
+    /// The format that introduced this command.
     fn format(&self) -> Format {
         #[cfg(feature = "next-release")]
         if let Command::Canary = self {
@@ -53,6 +57,7 @@ impl Catalog {
         if command.format() <= self.format {
             return Ok(());
         }
+
         let names: Vec<&str> = self.outdated().map(|member| member.node.name.as_str()).collect();
         Err(Error::unavailable(format!(
             "this needs format {}, and the cluster is at {}",

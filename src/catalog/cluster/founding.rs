@@ -1,4 +1,7 @@
 //! Founding (bootstrapping) a cluster.
+//!
+//! The first command of every catalog carries a [`Founding`]: the first members, and the settings that can
+//! never change afterwards.
 
 use embergrid_types::{Digest, Error, NodeId, Result, check_name};
 use serde::{Deserialize, Serialize};
@@ -88,11 +91,16 @@ impl Founding {
             return Err(Error::invalid(format!("{} nodes cannot found a cluster", self.others.len() + 1))
                 .hint(format!("a cluster has up to {MAX_NODES}")));
         }
+
         let mut ids: Vec<NodeId> = self.nodes().map(|node| node.id).collect();
         ids.sort_unstable();
         if let Some(twice) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(Error::invalid(format!("the node {} cannot found a cluster twice", twice[0])));
         }
-        self.nodes().try_for_each(|node| check_name("node", &node.name))
+
+        for node in self.nodes() {
+            check_name("node", &node.name)?;
+        }
+        Ok(())
     }
 }

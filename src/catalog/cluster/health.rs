@@ -58,7 +58,7 @@ pub enum NodeState {
 #[derive(Clone, Debug)]
 pub struct ClusterHealth {
     nodes: BTreeMap<NodeId, NodeState>,
-    /// By partition.
+    /// The health of each partition, indexed by its id.
     partitions: Vec<Health>,
     is_serving: bool,
     voters: BTreeSet<NodeId>,
@@ -98,29 +98,29 @@ impl NodeState {
 impl ClusterHealth {
     /// The health that follows from the catalog and a node's observations.
     pub fn new(catalog: &Catalog, observed: &Observations) -> Self {
+        let mut partitions = Vec::with_capacity(catalog.configurations().len());
+        let mut is_serving = false;
+        for (partition, configuration) in (0..).map(PartitionId).zip(catalog.configurations()) {
+            let is_served = !catalog.is_restoring_cluster() && observed.is_served(partition, configuration);
+            is_serving |= is_served;
+
+            // Observations can only make the catalog's verdict worse.
+            let takes_writes = is_served && !observed.refuses_writes(configuration);
+            partitions.push(match catalog.health(configuration) {
+                Health::Healthy | Health::UnderReplicated if !takes_writes => Health::Unavailable,
+                health => health,
+            });
+        }
+
         let nodes = catalog.members().map(|member| (member.node.id, observed.state(catalog, member)));
-        let configurations = (0..).map(PartitionId).zip(catalog.configurations());
-        let is_served =
-            |(partition, held)| !catalog.is_restoring_cluster() && observed.is_served(partition, held);
-        let served: Vec<bool> = configurations.map(is_served).collect();
-        let health = |(held, is_served): (&Configuration, &bool)| match catalog.health(held) {
-            Health::Healthy | Health::UnderReplicated if !is_served || observed.refuses_writes(held) => {
-                Health::Unavailable
-            }
-            health => health,
-        };
+        let unreached = observed.unreached.iter().copied().filter(|node| !observed.has_bad_link(*node));
         ClusterHealth {
             nodes: nodes.collect(),
-            partitions: catalog.configurations().iter().zip(&served).map(health).collect(),
-            is_serving: served.contains(&true),
+            partitions,
+            is_serving,
             voters: observed.voters.clone(),
             lacks_voter: observed.lacks_voter,
-            unreached: observed
-                .unreached
-                .iter()
-                .copied()
-                .filter(|node| !observed.has_bad_link(*node))
-                .collect(),
+            unreached: unreached.collect(),
             bad_links: observed.bad_links.clone(),
         }
     }
@@ -179,13 +179,16 @@ impl ClusterHealth {
 }
 
 impl Observations {
-    fn is_served(&self, partition: PartitionId, held: &Configuration) -> bool {
-        held.primary_node()
-            .is_some_and(|node| !self.silent.contains(&node) && !self.unserved.contains(&(node, partition)))
+    /// Whether the partition's primary is alive, and has not reported that it lacks a lease.
+    fn is_served(&self, partition: PartitionId, configuration: &Configuration) -> bool {
+        let Some(primary) = configuration.primary_node() else { return false };
+        !self.silent.contains(&primary) && !self.unserved.contains(&(primary, partition))
     }
 
-    fn refuses_writes(&self, held: &Configuration) -> bool {
-        held.in_sync.iter().any(|replica| self.full_disks.contains(&replica.node))
+    /// Whether an in-sync replica has a full disk. A commit needs all of them, so one is enough to stop
+    /// writes.
+    fn refuses_writes(&self, configuration: &Configuration) -> bool {
+        configuration.in_sync.iter().any(|replica| self.full_disks.contains(&replica.node))
     }
 
     fn has_bad_link(&self, node: NodeId) -> bool {
@@ -197,6 +200,7 @@ impl Observations {
         // A node behind a bad link is silent here, but others reach it.
         let has_failed = self.silent.contains(&node) && !self.has_bad_link(node);
         let is_away = !member.is_up() || has_failed;
+
         if catalog.has_left(member) {
             NodeState::Left
         } else if is_away && catalog.is_restarting(node) {
@@ -263,6 +267,7 @@ mod tests {
         let catalog = cluster();
         let well = ClusterHealth::new(&catalog, &Observations::default());
         assert_eq!((well.count(Health::Healthy), well.is_serving()), (6, true));
+
         // Nobody can tell the catalog that two nodes have died. This one has no lease without its backups.
         let silent = BTreeSet::from([NodeId(2), NodeId(3)]);
         let unserved = unserved(&catalog, 1);
@@ -282,6 +287,7 @@ mod tests {
         let unavailable = unavailable.filter(|(_, health)| **health == Health::Unavailable);
         assert_eq!(unavailable.map(|(partition, _)| partition).collect::<Vec<_>>(), mine);
         assert!(seen.is_serving());
+
         // A former primary's report about a partition is ignored.
         let stale = led(&catalog, 1).into_iter().map(|partition| (NodeId(2), partition)).collect();
         let seen = ClusterHealth::new(&catalog, &Observations { unserved: stale, ..Default::default() });
@@ -325,6 +331,7 @@ mod tests {
             let needed_voters = needed.iter().copied().collect();
             ClusterHealth::new(catalog, &Observations { needed_voters, ..Default::default() }).node(backup)
         };
+
         assert_eq!(state(&catalog, &[backup]), NodeState::Draining);
         assert_eq!(state(&catalog, &[]), NodeState::Drained);
         catalog.apply(&Command::FailNode { node: backup, incarnation }).expect("a member");

@@ -20,59 +20,81 @@ pub(crate) fn check(catalog: &Catalog) {
     }
 }
 
+/// Checks the invariants of one partition.
 fn check_one(catalog: &Catalog, held: &Configuration) {
     if held.is_lost() {
         assert_eq!((held.primary, held.replicas().count()), (JoinId::NOBODY, 0), "{held:?}");
         return;
     }
+
     assert!(held.in_sync.iter().any(|replica| replica.join == held.primary), "{held:?}");
     assert!(!held.is_recovering, "a partition with replicas recovers: {held:?}");
     let nodes: BTreeSet<_> = held.replicas().map(|replica| replica.node).collect();
     assert_eq!(nodes.len(), held.replicas().count(), "a node holds two replicas: {held:?}");
+
+    // A removed replica is eligible for promotion only while the in-sync set is too small to commit without
+    // it.
     let is_short = held.in_sync.len() < usize::from(catalog.min_in_sync);
     assert!(is_short || held.eligible.is_empty(), "{held:?}");
     assert!(held.successor.is_none_or(|join| held.is_backup(join)), "{held:?}");
-    let up = |replica: &Replica| catalog.is_up(replica.node);
+
+    // A node that is down would block commits, so it stays in sync only as the last replica.
+    let is_up = |replica: &Replica| catalog.is_up(replica.node);
     assert!(
-        held.in_sync.len() == 1 || held.in_sync.iter().all(up),
+        held.in_sync.len() == 1 || held.in_sync.iter().all(is_up),
         "somebody silent is waited for: {held:?}"
     );
-    assert!(held.learners.iter().all(up), "{held:?}");
+    assert!(held.learners.iter().all(is_up), "{held:?}");
 }
 
 /// Panics if no single command can lead from `before` to `after`.
 pub(crate) fn check_step(before: &Catalog, after: &Catalog) {
     check(after);
-    let next = before.next.join;
-    let mut moved =
+
+    let fresh_joins = before.next.join..after.next.join;
+    let mut placement_changed =
         before.members != after.members || before.term != after.term || before.restart != after.restart;
     for (was, is) in before.configurations().iter().zip(after.configurations()) {
         if was == is {
             continue;
         }
-        moved = true;
-        // The end of a recovery is a step of its own, which may follow another one in the same command.
-        let fewest = u64::from(!(was.is_recovering && !is.is_recovering && is.is_lost()));
-        let epochs = fewest..=1 + u64::from(is.generation > was.generation);
-        assert!(epochs.contains(&(is.epoch.0 - was.epoch.0)), "{was:?} {is:?}");
+        placement_changed = true;
+
+        // A change normally begins exactly one epoch. The end of a recovery is a step of its own, which may
+        // follow another one in the same command.
+        let recovery_found_no_copy = was.is_recovering && !is.is_recovering && is.is_lost();
+        let min_epochs = if recovery_found_no_copy { 0 } else { 1 };
+        let max_epochs = if is.generation > was.generation { 2 } else { 1 };
+        assert!((min_epochs..=max_epochs).contains(&(is.epoch.0 - was.epoch.0)), "{was:?} {is:?}");
         assert!(is.generation >= was.generation);
-        let old: BTreeSet<JoinId> = was.replicas().map(|replica| replica.join).collect();
-        for join in is.replicas().map(|replica| replica.join).filter(|join| !old.contains(join)) {
-            assert!((next..after.next.join).contains(&join.0), "join {join} is not fresh");
+
+        let old_joins: BTreeSet<JoinId> = was.replicas().map(|replica| replica.join).collect();
+        for join in is.replicas().map(|replica| replica.join).filter(|join| !old_joins.contains(join)) {
+            assert!(fresh_joins.contains(&join.0), "join {join} is not fresh");
         }
-        if is.generation == was.generation && !is.is_lost() {
-            // A primary that is behind yields to a former holder, which gets a new join id (rule 46).
-            let has_returned =
-                |replica: &Replica| replica.join == is.primary && was.former_holder(replica.node).is_some();
-            assert!(
-                is.in_sync.iter().all(|replica| old.contains(&replica.join) || has_returned(replica)),
-                "{was:?} {is:?}"
-            );
-            let incarnation = |catalog: &Catalog| Some(catalog.member(is.primary_node()?)?.incarnation);
-            let is_next = was.primary != is.primary || incarnation(before) != incarnation(after);
-            assert_eq!(is.tenure, was.tenure + u64::from(is_next), "{was:?} {is:?}");
+
+        if is.generation != was.generation || is.is_lost() {
+            continue;
         }
+
+        // Within a generation, a new replica is never in sync at once. The exception is a former holder to
+        // which a primary that is behind yields: it gets a new join id (rule 46).
+        let has_returned =
+            |replica: &Replica| replica.join == is.primary && was.former_holder(replica.node).is_some();
+        assert!(
+            is.in_sync.iter().all(|replica| old_joins.contains(&replica.join) || has_returned(replica)),
+            "{was:?} {is:?}"
+        );
+
+        // A tenure begins exactly when another replica becomes the primary, or the primary's node restarts.
+        let incarnation = |catalog: &Catalog| Some(catalog.member(is.primary_node()?)?.incarnation);
+        let is_new_tenure = was.primary != is.primary || incarnation(before) != incarnation(after);
+        let tenure = if is_new_tenure { was.tenure + 1 } else { was.tenure };
+        assert_eq!(is.tenure, tenure, "{was:?} {is:?}");
     }
-    let born = !before.is_founded() && after.is_founded();
-    assert_eq!(after.placement.0, before.placement.0 + u64::from(moved || born));
+
+    // The placement version rises by one exactly when something has changed that it covers.
+    let was_founded_now = !before.is_founded() && after.is_founded();
+    let increment = u64::from(placement_changed || was_founded_now);
+    assert_eq!(after.placement.0, before.placement.0 + increment);
 }

@@ -1,4 +1,5 @@
-//! The members of the cluster.
+//! The members of the cluster: what each node registers when it starts ([`Node`]), and what the control group
+//! has decided about it since ([`Member`]).
 
 use std::collections::BTreeSet;
 
@@ -48,8 +49,8 @@ pub struct Member {
     pub draining: bool,
     /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
     pub has_disk_fault: bool,
-    /// The nodes that it cannot reach, if it is drained because of that (rule 106). It is empty otherwise,
-    /// also if the node at the other end of its bad link is drained.
+    /// The nodes that it cannot reach, if it is drained because of those bad links (rule 106). Only one end
+    /// of a bad link is drained, and the set of the other end stays empty.
     #[serde(default)]
     pub cut_from: BTreeSet<NodeId>,
     /// Whether one of its replicas has lacked committed entries, so that its data directory is an old copy
@@ -92,8 +93,8 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it is up, and not drained because of a bad link to `node`. Otherwise that node does not wait
-    /// for it in a change of the catalog.
+    /// Whether it is up, and not drained because of a bad link to `node`. When `node` changes the catalog, it
+    /// waits only for such members.
     pub fn is_up_for(&self, node: NodeId) -> bool {
         self.is_up() && !self.cut_from.contains(&node)
     }

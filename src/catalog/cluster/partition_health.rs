@@ -1,4 +1,5 @@
-//! The health of partitions.
+//! The health of partitions as the catalog alone shows it, and the queries about nodes that placement needs:
+//! which are up, which may get replicas, which cannot reach each other, and how loaded they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +17,7 @@ use crate::state::Catalog;
 pub enum Health {
     /// It has all its replicas.
     Healthy,
-    /// It takes writes, but has fewer replicas than it should: than configured, or than the cluster has
-    /// nodes, if these are fewer.
+    /// It takes writes, but has fewer replicas than configured, although the cluster has nodes for more.
     UnderReplicated,
     /// It takes no writes until nodes come back: those with the rows are down, too few replicas are in sync,
     /// or the disk of one of them is full.
@@ -96,8 +96,9 @@ impl Catalog {
 
     /// Whether one of two nodes is drained because of a bad link to the other.
     pub(crate) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
-        let names = |node, peer| self.member(node).is_some_and(|member| member.cut_from.contains(&peer));
-        (names(one, other) || names(other, one)) && !Mutant::FillsAcrossBadLink.is_on()
+        let is_cut_from =
+            |node, peer| self.member(node).is_some_and(|member| member.cut_from.contains(&peer));
+        (is_cut_from(one, other) || is_cut_from(other, one)) && !Mutant::FillsAcrossBadLink.is_on()
     }
 
     /// The peers of a node behind bad links, each with a live node that reaches both and so can relay their
@@ -117,17 +118,29 @@ impl Catalog {
     }
 
     /// Whether a bad link keeps the primary of a partition from replicating to a node.
-    pub(crate) fn is_cut_from_primary(&self, held: &Configuration, node: NodeId) -> bool {
-        held.primary_node().is_some_and(|primary| self.is_cut(primary, node))
+    pub(crate) fn is_cut_from_primary(&self, configuration: &Configuration, node: NodeId) -> bool {
+        configuration.primary_node().is_some_and(|primary| self.is_cut(primary, node))
     }
 
     /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way
     /// may add one for a moment, which does not count.
-    pub fn shared_zone(&self, held: &Configuration) -> Option<&str> {
-        let zones = held.in_sync.iter().filter_map(|replica| self.member(replica.node)?.node.zone.as_deref());
+    pub fn shared_zone(&self, configuration: &Configuration) -> Option<&str> {
+        // Each surplus replica excuses one repeated zone.
+        let mut surplus = configuration.in_sync.len().saturating_sub(self.replicas_wanted());
         let mut seen = BTreeSet::new();
-        let surplus = held.in_sync.len().saturating_sub(self.replicas_wanted());
-        zones.filter(|zone| !seen.insert(*zone)).nth(surplus)
+        for replica in &configuration.in_sync {
+            let Some(zone) = self.member(replica.node).and_then(|member| member.node.zone.as_deref()) else {
+                continue;
+            };
+            if seen.insert(zone) {
+                continue;
+            }
+            if surplus == 0 {
+                return Some(zone);
+            }
+            surplus -= 1;
+        }
+        None
     }
 
     /// The zones of the members.
@@ -146,10 +159,11 @@ impl Catalog {
         for configuration in self.configurations.iter() {
             let Some(primary) = configuration.primary_node() else { continue };
             loads.add_primary(primary);
-            let others = configuration.in_sync.iter().chain(&configuration.learners);
-            others
-                .filter(|other| other.node != primary)
-                .for_each(|other| loads.add_replica(primary, other.node));
+            for replica in configuration.in_sync.iter().chain(&configuration.learners) {
+                if replica.node != primary {
+                    loads.add_replica(primary, replica.node);
+                }
+            }
         }
         loads
     }

@@ -1,5 +1,12 @@
-//! The part of a configuration that is about disks: former holders, and the recovery from their copies
-//! (protocol rules 40 to 42).
+//! The part of a partition's configuration that tracks old copies on disk (protocol rules 40 to 42, and 46).
+//!
+//! A node that leaves the in-sync set keeps its copy, and is recorded as a [`FormerHolder`]. When it returns,
+//! it only has to catch up. If the partition loses all its in-sync replicas, each former holder makes an
+//! [`Offer`], and the newest copy begins the next generation.
+//!
+//! A primary that has restarted from disk is *unverified* until it has compared its log with the other
+//! copies. If it gives up waiting for one, it has *waived* that copy, which may later turn out to have
+//! committed entries that the partition lacks: a [`Divergence`].
 
 use std::collections::BTreeMap;
 
@@ -19,7 +26,8 @@ pub struct FormerHolder {
     pub is_awaited: bool,
     /// Its offer for a recovery, made once no replica is in sync.
     pub offer: Option<Offer>,
-    /// While there is one, the node gets no replica of the partition, which would overwrite its copy.
+    /// Set while its copy may have diverged. The node then gets no replica of the partition, which would
+    /// overwrite that copy.
     pub divergence: Option<Divergence>,
 }
 
@@ -45,10 +53,11 @@ impl Catalog {
     /// partitions.
     pub fn diverged(&self) -> BTreeMap<NodeId, usize> {
         let mut nodes = BTreeMap::new();
-        let former = self.configurations.iter().flat_map(|held| &held.former);
-        former
-            .filter(|former| former.has_diverged())
-            .for_each(|former| *nodes.entry(former.node).or_default() += 1);
+        for former in self.configurations.iter().flat_map(|configuration| &configuration.former) {
+            if former.has_diverged() {
+                *nodes.entry(former.node).or_default() += 1;
+            }
+        }
         nodes
     }
 }
@@ -57,9 +66,9 @@ impl Catalog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Offer {
-    /// It has none.
+    /// The node has no copy.
     Nothing,
-    /// Its log ends here.
+    /// The copy's log ends at this position.
     UpTo(Position),
 }
 
@@ -110,13 +119,13 @@ impl Configuration {
         self.is_lost() && self.former_holder(node).is_some_and(|former| former.offer.is_none())
     }
 
-    /// The node leaves the in-sync set and keeps its copy.
+    /// Records a node as a former holder: it leaves the in-sync set and keeps its copy.
     pub(crate) fn remember(&mut self, node: NodeId) {
         self.forget(node);
         self.former.push(FormerHolder { node, is_awaited: true, offer: None, divergence: None });
     }
 
-    /// Marks the node's copy as obsolete.
+    /// Stops tracking the node's copy, which is obsolete.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.former.retain(|former| former.node != node);
     }

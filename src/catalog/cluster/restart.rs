@@ -1,5 +1,8 @@
 //! Planned restarts (protocol rule 48): the cluster waits for a node instead of copying its replicas
 //! elsewhere.
+//!
+//! The node hands over its primaries and leaves the in-sync sets, but keeps its copies on disk. Its place in
+//! each partition is reserved, so that it only has to catch up when it is back.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Incarnation, NodeId};
@@ -27,22 +30,28 @@ impl Catalog {
 
     /// Whether a partition waits for the restarting node, which has left it. A partition that cannot commit
     /// does not wait.
-    pub(crate) fn awaits_restart(&self, held: &Configuration) -> bool {
-        let has_left = |node| held.former_holder(node).is_some() && held.replica_at(node).is_none();
-        self.restart.is_some_and(|restart| has_left(restart.node) && !held.protects_copy(restart.node))
-            && held.in_sync.len() >= usize::from(self.min_in_sync)
-            && !Mutant::CopiesDuringRestart.is_on()
+    pub(crate) fn awaits_restart(&self, configuration: &Configuration) -> bool {
+        let Some(Restart { node, .. }) = self.restart else { return false };
+        let has_left =
+            configuration.former_holder(node).is_some() && configuration.replica_at(node).is_none();
+        let can_commit = configuration.in_sync.len() >= usize::from(self.min_in_sync);
+        has_left && !configuration.protects_copy(node) && can_commit && !Mutant::CopiesDuringRestart.is_on()
     }
 
     /// Whether a partition needs another replica before the restarting node stops, because it could not
-    /// commit without one. A hand-over comes first, where there is a backup to take the role.
-    pub(crate) fn blocks_restart(&self, held: &Configuration) -> bool {
+    /// commit without one.
+    pub(crate) fn blocks_restart(&self, configuration: &Configuration) -> bool {
         let is_stopping = |node| self.is_restarting(node) && !self.stays(node);
-        let staying = held.in_sync.iter().filter(|replica| self.stays(replica.node)).count();
-        let hands_over = staying > 0 && held.primary_node().is_some_and(is_stopping);
-        held.in_sync.iter().any(|replica| is_stopping(replica.node))
-            && staying < usize::from(self.min_in_sync)
-            && held.learners.is_empty()
-            && !hands_over
+        if !configuration.in_sync.iter().any(|replica| is_stopping(replica.node)) {
+            return false;
+        }
+
+        // A hand-over comes first, where there is a backup to take the role.
+        let staying = configuration.in_sync.iter().filter(|replica| self.stays(replica.node)).count();
+        if staying > 0 && configuration.primary_node().is_some_and(is_stopping) {
+            return false;
+        }
+
+        staying < usize::from(self.min_in_sync) && configuration.learners.is_empty()
     }
 }

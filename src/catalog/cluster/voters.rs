@@ -1,4 +1,7 @@
-//! Chooses the voters of the control group.
+//! Chooses the voters of the control group, the Raft group that orders the changes of the catalog.
+//!
+//! The other nodes are Raft learners, which only receive the log. The leader calls [`next`] to learn the next
+//! change of membership.
 //!
 //! Up to five nodes vote, an odd number where possible: four voters tolerate no more failures than three. A
 //! voter that is down is replaced as soon as a live node can take over. It is removed without replacement
@@ -18,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::topology::Zones;
 use embergrid_types::NodeId;
 
-use super::member::Member;
 use crate::state::Catalog;
 
 /// The maximum number of voters.
@@ -61,21 +63,24 @@ pub fn next(
     zones: &Zones,
     leader: Option<NodeId>,
 ) -> Option<Change> {
+    // A joint consensus that has begun is finished first.
     let present = voters.last()?;
     if voters.len() > 1 {
         return Some(Change::Voters(present.clone()));
     }
+
     let is = |node: &NodeId, standing| members.get(node) == Some(&standing);
-    let mut spare = nodes.iter().copied().filter(|node| !present.contains(node) && is(node, Standing::Ready));
-    let goes = |node: &NodeId| {
+    let must_go = |node: &NodeId| {
         is(node, Standing::Dead) || is(node, Standing::Leaving) || !members.contains_key(node)
     };
-    let going: Vec<NodeId> = present.iter().copied().filter(goes).collect();
+    let mut spares =
+        nodes.iter().copied().filter(|node| !present.contains(node) && is(node, Standing::Ready));
 
+    // The spare nodes first replace the voters that must go, and then those that are merely silent.
     let mut after = present.clone();
     let mut unreplaced = Vec::new();
-    for node in going {
-        match spare.next() {
+    for node in present.iter().copied().filter(must_go) {
+        match spares.next() {
             Some(spare) => {
                 after.remove(&node);
                 after.insert(spare);
@@ -83,10 +88,12 @@ pub fn next(
             None => unreplaced.push(node),
         }
     }
-    for (node, spare) in present.iter().filter(|node| is(node, Standing::Silent)).zip(&mut spare) {
+    for node in present.iter().filter(|node| is(node, Standing::Silent)) {
+        let Some(spare) = spares.next() else { break };
         after.remove(node);
         after.insert(spare);
     }
+
     // Two of five are dead and cannot be replaced. Without them, the other three tolerate one more failure.
     if let [one, two, ..] = unreplaced[..]
         && after.len() == MAX_VOTERS
@@ -95,25 +102,33 @@ pub fn next(
         after.remove(&one);
         after.remove(&two);
     }
+
     // The remaining voters must have a quorum after the draining ones have exited.
     let ready: BTreeSet<NodeId> = after.iter().copied().filter(|node| is(node, Standing::Ready)).collect();
-    let is_left = after.iter().any(|node| is(node, Standing::Leaving));
-    if is_left && !ready.is_empty() && !is_majority(std::slice::from_ref(&after), &ready) {
+    let has_leaving_voter = after.iter().any(|node| is(node, Standing::Leaving));
+    if has_leaving_voter && !ready.is_empty() && !is_majority(std::slice::from_ref(&after), &ready) {
         after = ready;
     }
+
+    // If no voter has to change, the group may grow.
     if after == *present {
         let wanted = wanted(members);
-        let more: Vec<NodeId> = spare.collect();
-        let reachable = size(after.len() + more.len()).min(wanted);
-        let reachable = if reachable == 2 && wanted > 2 { 1 } else { reachable };
-        let missing = reachable.saturating_sub(after.len());
-        after.extend(more.into_iter().take(missing));
+        let spares: Vec<NodeId> = spares.collect();
+        let mut target = size(after.len() + spares.len()).min(wanted);
+
+        // Two voters tolerate no failure. If a third node is only catching up, a single voter waits for it.
+        if target == 2 && wanted > 2 {
+            target = 1;
+        }
+        let missing = target.saturating_sub(after.len());
+        after.extend(spares.into_iter().take(missing));
     }
 
     let after = ZoneSpread { present, nodes, members, zones, leader }.improve(after);
     if after != *present {
         return Some(Change::Voters(after));
     }
+
     let is_forgotten = |node: &&NodeId| !members.contains_key(node) && !present.contains(node);
     nodes.iter().find(is_forgotten).copied().map(Change::Forget)
 }
@@ -202,22 +217,27 @@ pub(crate) fn in_critical_zones(
 /// Whether a live node is yet to get a vote, given the `silent` nodes. Until then the group survives fewer
 /// failures than it could.
 pub fn lacks_voter(voters: &[BTreeSet<NodeId>], catalog: &Catalog, silent: &BTreeSet<NodeId>) -> bool {
-    let standing = |member: &Member| match member.is_up() && !silent.contains(&member.node.id) {
-        false => Standing::Silent,
-        true if member.has_link_fault() => Standing::Silent,
-        // It gets no vote, and counts while it has one.
-        true if member.draining => Standing::Behind,
-        true => Standing::Ready,
-    };
-    let members: BTreeMap<_, _> =
-        catalog.members().map(|member| (member.node.id, standing(member))).collect();
+    let mut members = BTreeMap::new();
+    for member in catalog.members() {
+        let node = member.node.id;
+        let standing = if !member.is_up() || silent.contains(&node) || member.has_link_fault() {
+            Standing::Silent
+        } else if member.draining {
+            // Like a node that lags, a draining one gets no vote, but counts while it has one.
+            Standing::Behind
+        } else {
+            Standing::Ready
+        };
+        members.insert(node, standing);
+    }
+
     let nodes = members.keys().copied().collect();
     matches!(next(voters, &nodes, &members, &catalog.zones(), None), Some(Change::Voters(_)))
 }
 
-/// Whether the nodes `of` are a majority of each set of voters.
-pub fn is_majority(voters: &[BTreeSet<NodeId>], of: &BTreeSet<NodeId>) -> bool {
-    voters.iter().all(|config| 2 * config.intersection(of).count() > config.len())
+/// Whether `nodes` include a majority of each set of voters.
+pub fn is_majority(voters: &[BTreeSet<NodeId>], nodes: &BTreeSet<NodeId>) -> bool {
+    voters.iter().all(|config| 2 * config.intersection(nodes).count() > config.len())
 }
 
 /// The voters without which the `staying` nodes would not be a majority.
@@ -231,8 +251,8 @@ pub fn needed(voters: &[BTreeSet<NodeId>], staying: &BTreeSet<NodeId>) -> BTreeS
 
 /// The target number of voters for the live members.
 fn wanted(members: &BTreeMap<NodeId, Standing>) -> usize {
-    let there = members.values().filter(|standing| matches!(standing, Standing::Ready | Standing::Behind));
-    size(there.count())
+    let live = members.values().filter(|standing| matches!(standing, Standing::Ready | Standing::Behind));
+    size(live.count())
 }
 
 /// The number of voters in a group of `nodes` nodes.

@@ -103,7 +103,8 @@ pub enum Command {
     ForgetNode {
         /// The node.
         node: NodeId,
-        /// Also if it has copies that were waived and not compared yet (rule 46).
+        /// Whether to remove it even if it has copies that may have diverged from their partitions, and were
+        /// not compared yet (rule 46).
         force: bool,
     },
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
@@ -188,9 +189,9 @@ pub enum Command {
         binding: String,
         /// The map that the rows were taken from, which must still be the binding's.
         map: MapId,
-        /// That of its features and scores; none for rules alone.
+        /// The reference for its features and scores; none for a binding that has only rules.
         histograms: Option<VersionReference>,
-        /// That of its outcomes, rules and labels; none for a candidate.
+        /// The reference for its outcomes, rules and labels; none for a candidate.
         shares: Option<ShareCounts>,
     },
     /// Adds, advances, promotes or rolls back a revision of a binding.

@@ -1,4 +1,12 @@
 //! Exactly-once commands (protocol rule 54): the entries of the control group's log, and their deduplication.
+//!
+//! A node that gets no answer to a proposal, for example because the leader has changed, cannot know whether
+//! it took effect. So it gives the command a [`SubmissionId`] and retries, and the log may contain the
+//! command several times. The [`ResponseCache`] applies the first entry with an id, and answers later ones
+//! with the same response.
+//!
+//! The cache is bounded. An id therefore names a log index from before its first attempt, which shows whether
+//! its response may have been evicted. Such a retry is refused rather than applied twice.
 
 use std::{collections::VecDeque, fmt};
 
@@ -64,6 +72,7 @@ pub struct ResponseCache {
     evicted: u64,
 }
 
+/// The response to a submission, with the log index at which it was applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Kept {
     id: SubmissionId,
@@ -81,6 +90,7 @@ impl ResponseCache {
         }
     }
 
+    /// Calls `run` and keeps its response, unless this id has been seen before, or may have been.
     fn once(
         &mut self,
         id: SubmissionId,
@@ -90,10 +100,13 @@ impl ResponseCache {
         if let Some(kept) = self.kept.iter().find(|kept| kept.id == id) {
             return kept.response.clone();
         }
+
+        // A response that was evicted after the first attempt began may have been the one for this id.
         if id.after < self.evicted {
             let error = Error::deadline("the change took so long that its outcome is no longer known");
             return Err(error.hint("check whether it took effect before you repeat it"));
         }
+
         let response = run();
         if self.kept.len() == MAX_KEPT
             && let Some(oldest) = self.kept.pop_front()
@@ -124,6 +137,7 @@ impl<'de> Deserialize<'de> for Submission {
     }
 }
 
+/// Tells the kinds of submissions apart by their shape: a string, a map or a pair.
 struct ByShape;
 
 impl<'de> Visitor<'de> for ByShape {

@@ -1,4 +1,8 @@
 //! The commands that change the state of a connector.
+//!
+//! Users pause, resume and reset a connector. The *task* that runs it on some node reports its progress: the
+//! *splits* of a source (its ordered sequences of records, such as files), or the checkpoints of a sink.
+//! Those commands carry a [`TaskId`], so that the catalog can refuse a task that is outdated.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,7 +25,7 @@ pub enum ConnectorCommand {
         id: ConnectorId,
         /// Whether it gives up the records that are missing.
         skip: bool,
-        /// A user who becomes one of its authors.
+        /// A user who becomes one of the connector's authors, the users who have created or changed it.
         adopter: Option<UserId>,
     },
     /// Forgets its position, and lets it begin again.
@@ -30,14 +34,14 @@ pub enum ConnectorCommand {
         id: ConnectorId,
         /// The new position.
         to: Start,
-        /// Also if events may then count twice in rolling features.
+        /// Whether to reset it even if events may then count twice in rolling features.
         force: bool,
-        /// A user who becomes one of its authors.
+        /// A user who becomes one of the connector's authors.
         adopter: Option<UserId>,
     },
     /// A task cannot go on without a user's intervention.
     Fail(TaskId, Error),
-    /// The home task of a source opens and closes splits.
+    /// The home task of a source, the one that finds its splits, opens and closes some.
     Splits(TaskId, SplitChange),
     /// The task of a table's source is about to load rows as history, at this time. It starts the backfill
     /// that replays them.

@@ -1,4 +1,8 @@
-//! The effect that a delete at the origin of a source has on its map (protocol rule 97).
+//! Decides what a source does to its map when a record is deleted upstream (protocol rule 97).
+//!
+//! A *state map* mirrors its upstream, so the row is removed. An *event map* records what has happened, and a
+//! source never removes an event from it. There, a delete can at most change labels: the columns whose values
+//! become known after the event, such as a chargeback.
 
 use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 
@@ -7,7 +11,7 @@ use crate::map::Map;
 /// The effect of a source's deletes and tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeleteEffect {
-    /// The row is removed, because a state map mirrors its origin.
+    /// The row is removed, because a state map mirrors its upstream.
     RemovesRow,
     /// The event stays, and the source's `delete_label` turns true.
     SetsLabel,

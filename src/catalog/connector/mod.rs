@@ -1,4 +1,11 @@
 //! Connections, sources and sinks as the catalog stores them.
+//!
+//! A *connection* is an external system. A *connector* is either a *source*, which reads records from a
+//! connection into a map, or a *sink*, which writes a map's changes to one.
+//!
+//! The catalog holds their definitions and the state that must survive a move to another node. For a source,
+//! that is its [`Split`]s. The last applied offset of a split, its *watermark*, is not here: each partition
+//! commits it together with the rows. For a sink, it is the last reported [`Checkpoint`].
 
 pub(crate) mod command;
 pub(crate) mod deletes;
@@ -55,29 +62,36 @@ impl Connectors {
 
     /// The remedy for a connector that [awaits a reset](Self::awaiting_reset).
     pub(crate) fn reset_hint(&self, name: &str) -> String {
-        let slot = match self.sources.get(name).is_some_and(|source| source.spec.table.is_some()) {
-            true => "; if the old cluster is gone, drop its replication slot, which keeps WAL",
-            false => "",
+        let reads_table = self.sources.get(name).is_some_and(|source| source.spec.table.is_some());
+        let slot = if reads_table {
+            "; if the old cluster is gone, drop its replication slot, which keeps WAL"
+        } else {
+            ""
         };
         format!(
-            "run `embergrid connector reset {name} --to earliest`, or `--to latest` to skip what has happened since the backup{slot}"
+            "run `embergrid connector reset {name} --to earliest`, or `--to latest` to skip what has \
+             happened since the backup{slot}"
         )
     }
 
     /// Whether both have the same resources with the same specs, whatever their states and positions.
     pub(crate) fn has_same_specs(&self, other: &Connectors) -> bool {
         self.connections == other.connections
-            && self.iter().map(|one| one.id).eq(other.iter().map(|one| one.id))
-            && self.sources.values().map(|one| &one.spec).eq(other.sources.values().map(|one| &one.spec))
-            && self.sinks.values().map(|one| &one.spec).eq(other.sinks.values().map(|one| &one.spec))
+            && self.iter().map(|ours| ours.id).eq(other.iter().map(|theirs| theirs.id))
+            && self
+                .sources
+                .values()
+                .map(|ours| &ours.spec)
+                .eq(other.sources.values().map(|theirs| &theirs.spec))
+            && self.sinks.values().map(|ours| &ours.spec).eq(other.sinks.values().map(|theirs| &theirs.spec))
     }
 
-    /// Pauses the connectors of a backup that is restored into partitions of these generations. Resume tokens
-    /// are positions in the logs of the old cluster, and watermarks hold only for the same number of
-    /// partitions.
+    /// Pauses the connectors of a backup that is restored into partitions of these generations. Those whose
+    /// positions are not valid in this cluster also have to be reset.
     pub(crate) fn pause_restored(&mut self, generations: &[Generation]) {
         for source in self.sources.values_mut().map(Arc::make_mut) {
             source.connector.state = RunState::Paused;
+            // Watermarks hold only for the same number of partitions.
             if source.generations.len() != generations.len() {
                 source.splits.clear();
                 self.awaiting_reset.insert(source.connector.id);
@@ -88,13 +102,17 @@ impl Connectors {
             }
             source.generations = generations.to_vec();
         }
+
+        // The resume token of a sink is a position in the logs of the old cluster.
         for sink in self.sinks.values_mut().map(Arc::make_mut) {
             sink.connector.state = RunState::Paused;
             self.awaiting_reset.insert(sink.connector.id);
         }
     }
 
-    /// Has the sources that trust one generation of a partition trust another instead (protocol rule 72).
+    /// Makes the sources that trust the watermarks of a partition's generation `from` trust those of `to`
+    /// instead. The recovery after a power loss keeps the watermarks with the rows, so a source can read on
+    /// from them (protocol rule 72).
     pub(crate) fn pass_on_watermarks(&mut self, partition: usize, from: Generation, to: Generation) {
         for source in self.sources.values_mut() {
             if source.generations.get(partition) == Some(&from) {
@@ -104,8 +122,8 @@ impl Connectors {
     }
 }
 
-/// The generation of no partition. An operator has accepted a copy that may lack records which upstream no
-/// longer has.
+/// A generation that no partition has. A source records it when an operator has accepted a copy of the
+/// partition that may lack records which upstream no longer has.
 pub(crate) const GIVEN_UP: Generation = Generation(0);
 
 /// The part that sources and sinks share.
@@ -132,7 +150,7 @@ pub struct Connector {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
-    /// It should.
+    /// The connector should run.
     Running,
     /// A user or a restore has paused it.
     Paused,
@@ -186,8 +204,8 @@ pub enum Seek {
 pub struct Split {
     /// Its name for users, such as `payments/3`.
     pub name: String,
-    /// Tells it from every other split, also from a namesake that was created later. Only the source's own
-    /// code reads it.
+    /// A text that tells it from every other split, also from one of the same name that was created later.
+    /// Only the source's own code reads it.
     pub identity: String,
     /// The least watermark of every partition: the records up to here are not read.
     pub start: Offset,
@@ -243,11 +261,13 @@ impl Catalog {
 
     /// The source or the sink of this name.
     pub fn connector(&self, name: &str) -> Result<&Connector> {
-        let source = self.sources().get(name).map(|source| &source.connector);
-        let sink = self.sinks().get(name).map(|sink| &sink.connector);
-        source
-            .or(sink)
-            .ok_or_else(|| unknown("connector", name).hint("`embergrid connector list` lists them"))
+        if let Some(source) = self.sources().get(name) {
+            return Ok(&source.connector);
+        }
+        if let Some(sink) = self.sinks().get(name) {
+            return Ok(&sink.connector);
+        }
+        Err(unknown("connector", name).hint("`embergrid connector list` lists them"))
     }
 
     /// Looks up the connection and the map of a source.
@@ -265,7 +285,8 @@ impl Catalog {
         &self.stored.connectors.sinks
     }
 
-    /// Whether a partition has lost more than a power loss can take since a source last sought or resumed.
+    /// Whether a partition has lost more than a power loss can take, since the source was last positioned or
+    /// resumed. Upstream may have dropped the missing records by now.
     pub fn has_lost_watermarks(&self, source: &Source) -> bool {
         source.seek.is_none() && source.generations != self.generations()
     }

@@ -29,12 +29,21 @@ impl Pattern {
     /// `invalid` if it is malformed, or could leave the directory of its connection.
     pub fn new(text: &str) -> Result<Self> {
         Pattern::check_relative(text)?;
-        let names = text.split('/').map(|name| (name != "**").then(|| glob::Pattern::new(name)).transpose());
-        let names = names
-            .collect::<std::result::Result<_, _>>()
-            .map_err(|error| Error::invalid(format!("`{text}` is not a glob pattern: {}", error.msg)))?;
-        let literal = &text[..text.find(['*', '?', '[']).unwrap_or(text.len())];
-        let (prefix, rest) = text.split_at(literal.rfind('/').map_or(0, |slash| slash + 1));
+        let mut names = Vec::new();
+        for name in text.split('/') {
+            if name == "**" {
+                names.push(None);
+                continue;
+            }
+            let glob = glob::Pattern::new(name)
+                .map_err(|error| Error::invalid(format!("`{text}` is not a glob pattern: {}", error.msg)))?;
+            names.push(Some(glob));
+        }
+
+        // For `in/2026/day-*/*.json`, the prefix is `in/2026/` and the depth is 1.
+        let first_wildcard = text.find(['*', '?', '[']).unwrap_or(text.len());
+        let prefix_len = text[..first_wildcard].rfind('/').map_or(0, |slash| slash + 1);
+        let (prefix, rest) = text.split_at(prefix_len);
         let depth = if rest.contains("**") { MAX_DEPTH } else { rest.matches('/').count() };
         Ok(Pattern { text: text.to_owned(), names, prefix: prefix.to_owned(), depth })
     }
@@ -51,17 +60,17 @@ impl Pattern {
 
     /// Whether a directory may contain a match.
     pub fn may_enter(&self, directory: &str) -> bool {
-        self.names
-            .iter()
-            .map_while(Option::as_ref)
-            .zip(directory.split('/'))
-            .all(|(glob, name)| glob.matches(name))
+        // Only the globs before the first `**` can rule a directory out.
+        let leading = self.names.iter().map_while(Option::as_ref);
+        leading.zip(directory.split('/')).all(|(glob, name)| glob.matches(name))
     }
 
     /// The pattern of all files in the directories that this one looks into.
     pub fn siblings(&self) -> Result<Self> {
+        if self.text.ends_with("**") {
+            return Ok(self.clone());
+        }
         match self.text.rsplit_once('/') {
-            _ if self.text.ends_with("**") => Ok(self.clone()),
             Some((directories, _)) => Pattern::new(&format!("{directories}/*")),
             None => Pattern::new("*"),
         }
@@ -69,21 +78,28 @@ impl Pattern {
 
     /// Whether it matches a path, in at most quadratic time. No wildcard matches a hidden name.
     pub fn matches(&self, path: &str) -> bool {
-        if path.strip_prefix(&self.prefix).is_none_or(|rest| rest.split('/').any(Pattern::is_hidden)) {
+        let Some(rest) = path.strip_prefix(&self.prefix) else { return false };
+        if rest.split('/').any(Pattern::is_hidden) {
             return false;
         }
-        // The globs that may match the next name. `**` may match no name, unless it is the last glob.
+
+        // Instead of backtracking, follow all alternatives at once, as in the simulation of an NFA. `next`
+        // has the indices of the globs that may match the next name of the path.
         let mut next = BTreeSet::from([0]);
         for name in path.split('/') {
             let mut present = std::mem::take(&mut next);
-            while let Some(at) = present.pop_first() {
-                match self.names.get(at) {
+            while let Some(index) = present.pop_first() {
+                match self.names.get(index) {
+                    // `**` takes this name and may take more. It may also take none, unless it is the last
+                    // glob.
                     Some(None) => {
-                        next.extend([at, at + 1]);
-                        present.insert(at + 1);
+                        next.extend([index, index + 1]);
+                        present.insert(index + 1);
                     }
-                    Some(Some(glob)) => next.extend(glob.matches(name).then_some(at + 1)),
-                    None => {}
+                    Some(Some(glob)) if glob.matches(name) => {
+                        next.insert(index + 1);
+                    }
+                    Some(Some(_)) | None => {}
                 }
             }
         }

@@ -39,20 +39,20 @@ impl Source {
 }
 
 impl Catalog {
-    /// The node of a source's home task, which finds its splits and, but for Kafka, reads them. None if no
-    /// node can run it.
+    /// The node of a source's home task, which finds its splits, and reads them unless the source is Kafka.
+    /// `None` if no node can run it.
     pub fn source_node(&self, source: &Source) -> Option<NodeId> {
         self.task_node(source.connector.id.0, &source.spec.connection)
     }
 
     /// The node that reads a split.
     pub fn split_node(&self, source: &Source, split: SplitId) -> Option<NodeId> {
-        let is_spread = self.connection(&source.spec.connection).ok()?.spreads_splits()
-            && !source.merges(self.map_by_id(source.connector.map)?);
-        self.task_node(
-            source.connector.id.0.wrapping_add(if is_spread { split.0 } else { 0 }),
-            &source.spec.connection,
-        )
+        let connection = self.connection(&source.spec.connection).ok()?;
+        let mut home = source.connector.id.0;
+        if connection.spreads_splits() && !source.merges(self.map_by_id(source.connector.map)?) {
+            home = home.wrapping_add(split.0);
+        }
+        self.task_node(home, &source.spec.connection)
     }
 
     /// The node of the source's home task, or of the sink's task, of this name.
@@ -68,10 +68,13 @@ impl Catalog {
         self.task_node(sink.connector.id.0, &sink.spec.connection)
     }
 
-    /// A sink that a new or reset source has to wait for, because it would miss the first rows: it has not
-    /// found its first position yet.
+    /// A sink of the same map that has not found its first position yet. A new or reset source has to wait
+    /// for it, or the sink would miss the first rows.
     pub fn awaited_sink(&self, source: &Source) -> Option<&Sink> {
-        source.seek.filter(|seek| matches!(seek, Seek::To(_)))?;
+        if !matches!(source.seek, Some(Seek::To(_))) {
+            return None;
+        }
+
         self.sinks().values().map(|sink| &**sink).find(|sink| {
             let Connector { map, state, .. } = &sink.connector;
             *map == source.connector.map && *state == RunState::Running && sink.start == SinkStart::Latest
@@ -86,14 +89,17 @@ impl Catalog {
             let support = &member.node.connectors;
             member.is_up() && support.is_enabled && support.is_built_for(connection)
         };
+
+        // A directory that only one node has is used by that node.
         if let ConnectionSpec::Files(FilesConnection { node: Some(name), .. }) = &**connection {
             let named = self.members().filter(is_able).find(|member| member.node.name == *name);
             return named.map(|member| member.node.id);
         }
-        let all = self.configurations();
-        let home = home.checked_rem(all.len() as u64)? as usize;
-        let mut primaries =
-            all[home..].iter().chain(&all[..home]).filter_map(|held| self.member(held.primary_node()?));
+
+        let configurations = self.configurations();
+        let home = home.checked_rem(configurations.len() as u64)? as usize;
+        let from_home = configurations[home..].iter().chain(&configurations[..home]);
+        let mut primaries = from_home.filter_map(|configuration| self.member(configuration.primary_node()?));
         primaries.find(is_able).map(|member| member.node.id)
     }
 }

@@ -1,4 +1,8 @@
-//! The rules for sources that read old records, or re-read records that a map has seen.
+//! Refuses sources whose old or repeated records would silently give wrong features.
+//!
+//! There are two dangers. A map with `[context]` reads the present state of other entities for each write,
+//! which is wrong for a record from the past. And an event map recognizes a repeated record only while its
+//! row exists, so after the row has expired, the record counts twice in rolling features.
 
 use embergrid_api::resource::{
     connection::ConnectionSpec,
@@ -29,12 +33,15 @@ impl RereadRules<'_> {
         if !has_context || self.spec.live || sets_only_labels || loads_history || !self.reads_backlog(start) {
             return Ok(());
         }
+
         Err(Error::conflict(format!(
-            "the map `{}` has `[context]`, so records from the past would be scored with the wrong state of other entities",
+            "the map `{}` has `[context]`, so records from the past would be scored with the wrong state \
+             of other entities",
             self.map.name
         ))
         .hint(
-            "load the past with `embergrid map load --history` and start at `latest`, or accept that with `live = true` in the source",
+            "load the past with `embergrid map load --history` and start at `latest`, or accept that with \
+             `live = true` in the source",
         ))
     }
 
@@ -44,8 +51,10 @@ impl RereadRules<'_> {
         if self.row_lifetime_ms().is_none() || self.spec.table.is_some() || !self.reads_backlog(start) {
             return Ok(());
         }
+
         Err(Error::conflict(format!(
-            "the rows of the map `{}` expire, so a record that it has seen before may count twice in its rolling features",
+            "the rows of the map `{}` expire, so a record that it has seen before may count twice in its \
+             rolling features",
             self.map.name
         ))
         .hint("start at `latest`, or accept that with `--force`"))
@@ -53,23 +62,25 @@ impl RereadRules<'_> {
 
     /// Refuses rows that expire while an MQTT broker may still deliver their messages again.
     pub(crate) fn check_redelivery(&self) -> Result<()> {
-        let (ConnectionSpec::Mqtt(mqtt), Some(lifetime_ms)) = (self.connection, self.row_lifetime_ms())
-        else {
-            return Ok(());
-        };
+        let ConnectionSpec::Mqtt(mqtt) = self.connection else { return Ok(()) };
+        let Some(lifetime_ms) = self.row_lifetime_ms() else { return Ok(()) };
+
         let session_ms = mqtt.session_expiry_ms()?;
         if lifetime_ms > session_ms {
             return Ok(());
         }
-        let [lifetime, session] = [lifetime_ms, session_ms].map(|ms| duration::format(ms.cast_signed()));
+
+        let lifetime = duration::format(lifetime_ms.cast_signed());
+        let session = duration::format(session_ms.cast_signed());
         Err(Error::conflict(format!(
-            "the rows of the map `{}` expire after {lifetime}, but the broker may repeat a message for {session}, which would count twice",
+            "the rows of the map `{}` expire after {lifetime}, but the broker may repeat a message for \
+             {session}, which would count twice",
             self.map.name
         ))
         .hint("lower the connection's `session_expiry`, or raise the map's `ttl` and `max_idle`"))
     }
 
-    /// An MQTT broker has no past to start from.
+    /// Whether the source reads records from the past. An MQTT broker has no past to start from.
     fn reads_backlog(&self, start: Start) -> bool {
         start != Start::Latest && !matches!(self.connection, ConnectionSpec::Mqtt(_))
     }

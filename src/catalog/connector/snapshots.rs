@@ -76,8 +76,9 @@ impl Catalog {
             let filled = listing(added.iter().copied().filter(|name| source.fills(name)));
             if !filled.is_empty() {
                 warnings.push(format!(
-                    "the source `{}` fills in {filled} from its table, and backfills wait for that. Stored rows get today's \
-                     values, not those at the time of their events: declare a column that changes in the table as a label",
+                    "the source `{}` fills in {filled} from its table, and backfills wait for that. \
+                     Stored rows get today's values, not those at the time of their events: \
+                     declare a column that changes in the table as a label",
                     source.connector.name
                 ));
             }

@@ -1,4 +1,9 @@
-//! The state of jobs, which work through the stored rows of a map.
+//! The state of jobs, which work through the stored rows of a map, for example to score or update them.
+//!
+//! A [`Job`] has one or more [stages](JobStage). Every node works on the partitions that it is the primary
+//! of; one attempt at a stage is a *pass*. It reports each finished partition as a [`JobPart`]. The catalog
+//! records only this progress, so after a failover the new primary takes up the partitions that are still
+//! open.
 //!
 //! Two kinds of job have a module for their own state: [`verification`] has the findings and the schedule of
 //! verifications, and [`rebuild_scope`] selects the window states that a rebuild replaces.
@@ -53,7 +58,7 @@ impl NewJob {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobChange {
-    /// Pauses it at an error, or else for a user.
+    /// Pauses the job: because of this error, or at a user's request if there is none.
     Pause(Option<String>),
     /// Reports the transient error that stalls it.
     Stall(String),
@@ -65,7 +70,7 @@ pub enum JobChange {
     Progress(u32, Vec<JobPart>),
 }
 
-/// Works through the stored rows of a map in stages, at the primaries (protocol rule 90).
+/// A computation that works through the stored rows of a map in stages, at the primaries (protocol rule 90).
 ///
 /// Progress is recorded by partition. A stage ends in all partitions before the next begins in any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +87,8 @@ pub struct Job {
     pub condition: Option<String>,
     /// The definition of the binding that it works under, if any. It fails when that is replaced.
     pub binding: Option<BindingId>,
-    /// The map's level when it was started. The features up to here are ready once they are seeded.
+    /// The map's [level](crate::map::Map::level) when the job was started. The features that were added up to
+    /// that level are ready once they are seeded.
     pub level: SchemaId,
     /// The job's stages, in order.
     pub stages: Vec<JobStage>,
@@ -92,7 +98,7 @@ pub struct Job {
     pub started_by: Option<String>,
     /// The user who has started or last resumed it; none if the cluster had no users.
     pub owner: Option<UserId>,
-    /// When it was started: the value of `now()` in its condition.
+    /// The time at which it was started, which is the value of `now()` in its condition.
     pub started_at: Timestamp,
     /// Its state.
     pub state: JobState,
@@ -116,7 +122,8 @@ pub struct Job {
     pub result: Option<String>,
     /// The job's [changed rows](JobPart::changed_rows).
     pub changed_rows: Vec<ChangedRow>,
-    /// The horizons that the partitions have reported after their seeds.
+    /// The horizons that the partitions have reported after their seeds: the latest event times among the
+    /// rows that had expired.
     #[serde(default)]
     pub(crate) horizons: Horizons,
     /// The findings of a verification, in all of its stages so far.
@@ -124,13 +131,14 @@ pub struct Job {
     /// Rises when its partitions start over: for its next stage, to replay rows that were loaded meanwhile,
     /// or to repeat work that a partition has lost.
     pub round: u32,
-    /// The sum of the generations of all partitions when it began, or last started over for a new one.
+    /// The sum of the generations of all partitions when the job began, or last started over. A higher sum
+    /// shows that a partition has begun a new generation, and may have lost finished work.
     pub(crate) generations: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(crate) finished: BTreeSet<PartitionId>,
     /// Its running time up to the last pause, in milliseconds.
     pub(crate) ran_ms: u64,
-    /// When it was started or resumed last; none while it does not run.
+    /// The time at which it was last started or resumed; none while it does not run.
     pub(crate) since: Option<Timestamp>,
 }
 
@@ -138,14 +146,15 @@ pub struct Job {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobTask {
-    /// Scores.
+    /// Scoring the stored rows with a binding.
     Score {
         /// The binding's name. Each row is scored by the model version that is current at that time.
         binding: String,
         /// Whether it also replaces the scores behind decisions.
         includes_decided: bool,
     },
-    /// Features that were added after the rows, and the context of rows that were loaded as history.
+    /// Computing features that were added after the rows, and the context of rows that were loaded as
+    /// history.
     Backfill {
         /// The names of the added columns.
         features: Vec<String>,
@@ -165,7 +174,7 @@ pub enum JobTask {
         /// The partition whose primary adds up the results of all.
         home: PartitionId,
     },
-    /// Live window states, from the rows (protocol rule 91).
+    /// Computing live window states again from the rows (protocol rule 91).
     Rebuild {
         /// The names of their entities, such as `merchant`.
         entities: Vec<String>,
@@ -180,7 +189,7 @@ pub enum JobTask {
     Update {
         /// The update.
         update: RowUpdate,
-        /// What it may change beside the values that any write can.
+        /// The changes that it may make beyond those of an ordinary write.
         mode: UpdateMode,
     },
     /// A comparison of served features and live window states with recomputed ones.
@@ -190,7 +199,7 @@ pub enum JobTask {
     },
 }
 
-/// The powers of an update job.
+/// The changes that an update job may make beyond those of an ordinary write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateMode {
@@ -369,7 +378,7 @@ impl JobPart {
         result.ok()
     }
 
-    /// An explanation, cut to that length.
+    /// Cuts an explanation to [`MAX_REFUSAL_CHARS`](Self::MAX_REFUSAL_CHARS).
     pub fn truncated(text: &str) -> String {
         text.chars().take(Self::MAX_REFUSAL_CHARS).collect()
     }
@@ -484,9 +493,11 @@ impl Job {
 
     /// Its running time until `now`, without pauses, in milliseconds.
     pub fn ran_ms(&self, now: Timestamp) -> u64 {
-        let present = self.since.map_or(0, |since| now.0.saturating_sub(since.0));
-        // The clocks of two nodes may differ.
-        self.ran_ms + u64::try_from(present).unwrap_or(0)
+        let Some(since) = self.since else { return self.ran_ms };
+
+        // `since` may be from another node's clock, and so may lie after `now`.
+        let current_run_ms = u64::try_from(now.0.saturating_sub(since.0)).unwrap_or(0);
+        self.ran_ms + current_run_ms
     }
 }
 
@@ -494,11 +505,16 @@ impl JobTally {
     /// Counts the row of a packed key as done, or as refused with this error. `refusal` keeps the first
     /// error.
     pub fn count(&mut self, refusal: &mut Option<String>, key: &[u8], error: Option<&Error>) {
-        let Some(error) = error else { return self.done += 1 };
+        let Some(error) = error else {
+            self.done += 1;
+            return;
+        };
+
         self.refused += 1;
-        if refusal.is_none() {
-            *refusal =
-                Key::from_packed(key).ok().map(|key| JobPart::truncated(&format!("row {key}: {error}")));
+        if refusal.is_none()
+            && let Ok(key) = Key::from_packed(key)
+        {
+            *refusal = Some(JobPart::truncated(&format!("row {key}: {error}")));
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The window states that a rebuild replaces (protocol rule 91).
+//! Selects the window states that a rebuild replaces (protocol rule 91).
+//!
+//! A *window state* is the stored summary of one entity's events, such as a card's payments, from which its
+//! rolling features are read. A *rebuild* is the job that computes such states again from the rows.
 
 use std::collections::BTreeSet;
 
@@ -26,10 +29,11 @@ impl RebuildScope {
 
     /// The number of entities that it names; none if it has all.
     pub fn entities(&self) -> Option<usize> {
-        (!self.hashes.is_empty()).then_some(self.hashes.len())
+        if self.hashes.is_empty() { None } else { Some(self.hashes.len()) }
     }
 
-    /// Replaces the hashes, which would confirm a guess, and keeps their number.
+    /// Replaces the hashes with placeholders, and keeps only their number. After an erasure, a hash would
+    /// still let someone confirm a guess of the entity.
     pub(crate) fn redact(&mut self) {
         self.hashes = (0..self.hashes.len() as u64).collect();
     }

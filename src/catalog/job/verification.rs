@@ -1,4 +1,5 @@
-//! Verifications: their findings, and their schedule.
+//! The findings and the schedule of verifications: the jobs that compare a map's stored features and live
+//! window states with recomputed ones.
 //!
 //! The records of a map's recent verifications are the only state. Every node reads from them the metrics,
 //! and whether the next one is due.
@@ -101,6 +102,7 @@ impl Catalog {
     pub fn due_verification(&self, map: &Map, now: Timestamp) -> Option<NewJob> {
         let settings = map.rolling.as_ref()?.verify;
         let cadence = Cadence { every_ms: settings.every_ms?, offset_ms: settings.offset_ms };
+        // A map without active features has nothing to verify.
         map.features().next()?;
 
         if let Some(last) = self.verifications(map.id).next_back() {

@@ -1,4 +1,4 @@
-//! The definition of maps.
+//! The definition of a map as the catalog stores it: its keys, schemas, derived columns and expiry.
 //!
 //! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
 //! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
@@ -50,7 +50,7 @@ pub struct Map {
     pub rolling: Option<Rolling>,
     /// Its labels, context and computed columns.
     pub enrichment: Enrichment,
-    /// When its rows expire.
+    /// The settings by which its rows expire.
     pub expiry: Expiry,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.
     pub had_expiry: bool,
@@ -60,7 +60,8 @@ pub struct Map {
     /// The time at which the last erasure had removed its rows. The snapshot of a table inserts no event up
     /// to then, because the table may still have the erased ones.
     pub erased_at: Option<Timestamp>,
-    /// For a latest map: its parent, whose `[rolling.latest]` defines it (protocol rule 101).
+    /// Set for a *latest map*, which holds the newest event of each entity of another map. It names that
+    /// parent, whose `[rolling.latest]` defines it (protocol rule 101).
     pub latest_of: Option<MapId>,
 }
 
@@ -126,17 +127,20 @@ impl Map {
     /// map, or since it was created.
     pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
         let MapKind::Feature { schemas } = &self.kind else { return Vec::new() };
-        let earlier: BTreeSet<_> = match since.filter(|earlier| earlier.id == self.id) {
-            Some(earlier) => earlier.backfillable().collect(),
-            None => {
-                let first = schemas.iter().take(1).flat_map(|first| first.columns());
-                first.map(|column| (column.name.clone(), None)).collect()
+
+        // A column that was retired and has been revived since differs in `revived_at`, so it counts as
+        // added.
+        let earlier: BTreeSet<_> = match since {
+            Some(earlier) if earlier.id == self.id => earlier.backfillable().collect(),
+            _ => {
+                let first_columns = schemas.iter().take(1).flat_map(|first| first.columns());
+                first_columns.map(|column| (column.name.clone(), None)).collect()
             }
         };
         self.backfillable().filter(|column| !earlier.contains(column)).map(|(name, _)| name).collect()
     }
 
-    /// The name of each backfillable column, with its `revived_at`.
+    /// The name of each backfillable column, with the schema in which it was revived if it had been retired.
     fn backfillable(&self) -> impl Iterator<Item = (String, Option<SchemaId>)> + '_ {
         let features = self.features().map(|feature| (feature.name.clone(), feature.revived_at));
         let lookups = self.enrichment.lookups().filter(|lookup| lookup.is_static);
@@ -146,8 +150,8 @@ impl Map {
         features.chain(copies).chain(computed)
     }
 
-    /// When its last column was added or revived, in the order of schemas. A row that is written now has sent
-    /// its events to all series up to this level.
+    /// The map's *level*: the schema in which its last column was added or revived. A row that is written now
+    /// sends its events to the series of all features up to this level.
     pub fn level(&self) -> SchemaId {
         self.schema().map_or(SchemaId::default(), |schema| self.enrichment.level(schema))
     }
@@ -199,11 +203,15 @@ impl Map {
         if let Some(rolling) = &self.rolling {
             return schema.column(&rolling.time);
         }
+
         let is_of_label = |name: &str| self.enrichment.label_of(schema, name).is_some();
         let mut times = schema.columns().iter().filter(|column| {
             column.kind == Kind::Timestamp && !column.is_generated() && !is_of_label(&column.name)
         });
-        schema.column(&times.next()?.name).filter(|_| times.next().is_none())
+        match (times.next(), times.next()) {
+            (Some(only), None) => schema.column(&only.name),
+            _ => None,
+        }
     }
 
     /// A token for all that a client must know to encode keys and rows, and to order events. It is the same
@@ -214,6 +222,7 @@ impl Map {
         let kind = self.key_kind.map_or(u8::MAX, |kind| kind as u8);
         let key = self.key_name.as_deref().unwrap_or_default();
         let time = self.rolling.as_ref().map_or("", |rolling| &rolling.time);
+
         let parts = format!("{cluster} {id} {schema} {kind} {} {key}{time}", key.len());
         let mut token = Digest::of(parts.as_bytes()).to_string();
         token.truncate(16);

@@ -1,4 +1,7 @@
-//! Entry processors: versioned WebAssembly modules, and calls of them.
+//! Entry processors: WebAssembly modules that read and change one row on its primary.
+//!
+//! The catalog holds the numbered versions of each processor and their aliases. The modules themselves are
+//! stored outside it, as blobs.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -55,24 +58,20 @@ impl Processors {
     /// `not_found`.
     pub fn select(&self, reference: &str) -> Result<&Arc<ProcessorVersion>> {
         let Some((name, selector)) = reference.split_once('@') else {
-            return self
-                .named(reference)?
-                .versions
-                .values()
-                .next_back()
-                .ok_or_else(|| unknown("processor", reference));
+            let highest = self.named(reference)?.versions.values().next_back();
+            return highest.ok_or_else(|| unknown("processor", reference));
         };
+
         let Processor { versions, aliases, .. } = &**self.named(name)?;
         let number = aliases.get(selector).copied().or_else(|| selector.parse().ok());
-        number.and_then(|number| versions.get(&number)).ok_or_else(|| {
-            let known: Vec<_> =
-                aliases.keys().cloned().chain(versions.keys().rev().map(u32::to_string)).collect();
-            Error::not_found(format!(
-                "the processor `{name}` has no version or alias `{}`",
-                shown_name(selector)
-            ))
-            .hint(format!("it has {}", listing(known.iter().map(String::as_str))))
-        })
+        if let Some(version) = number.and_then(|number| versions.get(&number)) {
+            return Ok(version);
+        }
+
+        let known: Vec<_> =
+            aliases.keys().cloned().chain(versions.keys().rev().map(u32::to_string)).collect();
+        let message = format!("the processor `{name}` has no version or alias `{}`", shown_name(selector));
+        Err(Error::not_found(message).hint(format!("it has {}", listing(known.iter().map(String::as_str)))))
     }
 
     /// All versions of all processors.

@@ -1,4 +1,8 @@
-//! Purges (protocol rule 96): removed data leaves the logs, the snapshots and the kept answers of all nodes.
+//! Purges, which delete the remaining traces of erased rows and dropped maps (protocol rule 96).
+//!
+//! Removed data lives on in the logs and snapshots of the nodes, in the answers that are kept for retries,
+//! and in the records of jobs. A purge first *begins* a grace period, in which nodes seal their log segments
+//! and sinks commit early. Then it is *enforced*, and all that was logged before its beginning is deleted.
 //!
 //! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so
 //! that one number divides the logs of all partitions.
@@ -15,7 +19,7 @@ use crate::{
     state::Catalog,
 };
 
-/// Replaces the first error of a job.
+/// The text that replaces the first error of a job, which may quote a row.
 const PURGED: &str = "an erasure has purged the reason";
 
 /// The progress of all purges. A later one includes the earlier ones.
@@ -30,7 +34,7 @@ pub struct Purge {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct MapPurge {
     begun: CatalogVersion,
-    /// The map's schema at that time. Backups have no catalog, and need it to find the scores in kept
+    /// The map's schema at that time. Backup replicas have no catalog, and need it to find the scores in kept
     /// answers.
     schema: Option<Arc<Schema>>,
 }
@@ -53,8 +57,13 @@ impl Purge {
 
     /// Whether an answer from this catalog version is purged. One whose map is unknown may be of any map.
     pub fn covers(&self, map: Option<MapId>, answered: CatalogVersion) -> bool {
-        answered < self.enforced
-            && map.is_none_or(|map| self.maps.get(&map).is_some_and(|last| last.begun > answered))
+        if answered >= self.enforced {
+            return false;
+        }
+        match map {
+            Some(map) => self.maps.get(&map).is_some_and(|last| last.begun > answered),
+            None => true,
+        }
     }
 
     /// A schema that reads the rows in all purged answers of a map.
@@ -67,13 +76,14 @@ impl Catalog {
     /// Begins a purge of what was removed from a map so far, and returns it. The command must raise the
     /// catalog's version.
     pub(crate) fn begin_purge(&mut self, map: MapId) -> CatalogVersion {
-        // No later erasure can name a dropped map.
-        let is_covered = |job: &Job| job.map == map || !self.stored.maps.contains_key(&job.map);
-        let ended = self
-            .jobs
-            .values_mut()
-            .filter(|job| is_covered(job) && job.state.is_over() && job.may_quote_rows());
-        ended.for_each(|job| Arc::make_mut(job).redact());
+        // The jobs of dropped maps are redacted too, because no later erasure can name such a map.
+        for job in self.jobs.values_mut() {
+            let is_covered = job.map == map || !self.stored.maps.contains_key(&job.map);
+            if is_covered && job.state.is_over() && job.may_quote_rows() {
+                Arc::make_mut(job).redact();
+            }
+        }
+
         let purge = Arc::make_mut(&mut self.purge);
         purge.begun = CatalogVersion(self.version.0 + 1);
         let schema = self.stored.maps.get(&map).and_then(|map| map.schema().cloned());
@@ -82,22 +92,25 @@ impl Catalog {
         purge.begun
     }
 
-    /// Ends the grace period of a purge. Returns false if it is in none.
+    /// Ends the grace period of a purge. Returns false if the purge has not begun, or is enforced already.
     pub(crate) fn enforce_purge(&mut self, purge: CatalogVersion) -> bool {
         let is_pending = self.purge.enforced < purge && purge <= self.purge.begun;
-        if is_pending {
-            Arc::make_mut(&mut self.purge).enforced = purge;
-            for job in
-                self.jobs.values_mut().filter(|job| job.stage == JobStage::Purge && !job.state.is_over())
+        if !is_pending {
+            return false;
+        }
+        Arc::make_mut(&mut self.purge).enforced = purge;
+
+        // The erasures that wait for this purge drop the hashes of their entities.
+        for job in self.jobs.values_mut() {
+            if job.stage == JobStage::Purge
+                && !job.state.is_over()
+                && let JobTask::Erase(erasure) = &mut Arc::make_mut(job).task
+                && erasure.purge <= purge
             {
-                if let JobTask::Erase(erasure) = &mut Arc::make_mut(job).task
-                    && erasure.purge <= purge
-                {
-                    erasure.subjects.tags.clear();
-                }
+                erasure.subjects.tags.clear();
             }
         }
-        is_pending
+        true
     }
 }
 
@@ -121,7 +134,10 @@ impl Job {
         self.is_redacted = true;
         self.changed_rows.clear();
         self.condition = self.condition.as_deref().map(mask_literals);
-        self.refusal = self.refusal.as_ref().map(|_| PURGED.to_owned());
+        if self.refusal.is_some() {
+            self.refusal = Some(PURGED.to_owned());
+        }
+
         match &mut self.task {
             JobTask::Update { update: RowUpdate::Set(text), .. } => *text = mask_literals(text),
             JobTask::Update { update: RowUpdate::Invoke(call), .. } => Arc::make_mut(call).argument.clear(),

@@ -1,4 +1,7 @@
-//! The backend that a model version names, and the rule for nodes that cannot be asked whether they have it.
+//! The backend of the scoring engine that a model version names.
+//!
+//! A deploy loads the model on every live node first. It cannot try the nodes that are down, so it needs all
+//! of them to be up if the backend is one that only some builds have.
 
 use std::fmt;
 

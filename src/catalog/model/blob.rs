@@ -11,7 +11,7 @@ use crate::state::Catalog;
 pub struct Blob {
     /// The digest of its content.
     pub digest: Digest,
-    /// Its size.
+    /// Its size in bytes.
     pub bytes: u64,
 }
 
@@ -30,12 +30,21 @@ impl Catalog {
     /// All blobs, each with the name and the number of the version that it belongs to. Versions may share
     /// one.
     pub fn blobs(&self) -> impl Iterator<Item = ((&str, u32), Blob)> {
-        let files = self.model_versions().map(|it| (&**it, Blob { digest: it.digest, bytes: it.bytes }));
-        let of_models = files.chain(self.reference_blobs()).map(|(it, blob)| ((&*it.name, it.version), blob));
-        of_models.chain(self.processors().versions().map(|it| ((&*it.name, it.version), it.module)))
+        let model_files = self
+            .model_versions()
+            .map(|version| (&**version, Blob { digest: version.digest, bytes: version.bytes }));
+        let of_models = model_files
+            .chain(self.reference_blobs())
+            .map(|(version, blob)| ((version.name.as_str(), version.version), blob));
+        let of_processors = self
+            .processors()
+            .versions()
+            .map(|version| ((version.name.as_str(), version.version), version.module));
+        of_models.chain(of_processors)
     }
 
-    /// The blobs that hold reference data.
+    /// The blobs that hold reference data for drift, each with its model version: the version's own, and
+    /// those that were set for single bindings.
     pub fn reference_blobs(&self) -> impl Iterator<Item = (&ModelVersion, Blob)> {
         self.models().values().flat_map(|model| {
             model.versions.values().flat_map(|version| {
@@ -50,7 +59,7 @@ impl Catalog {
     /// version's own.
     pub fn drift_reference(&self, binding: &str, model: &str, version: u32) -> Option<Blob> {
         let model = self.models().get(model)?;
-        let set = model.references.get(&version).and_then(|all| all.get(binding));
-        set.copied().or(model.versions.get(&version)?.reference)
+        let of_binding = model.references.get(&version).and_then(|by_binding| by_binding.get(binding));
+        of_binding.copied().or(model.versions.get(&version)?.reference)
     }
 }

@@ -1,4 +1,5 @@
-//! Differences between two versions of a model, in sentences.
+//! Describes to the user how a model version differs from the one before it, in sentences such as "features
+//! added: `amount`".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +19,23 @@ impl Model {
     /// Describes the differences in format, backend, processing, inputs and outputs between a version and the
     /// one before it.
     pub fn changes(&self, version: &ModelVersion) -> Vec<String> {
+        let Some(before) = self.version_before(version.version) else { return Vec::new() };
+        let backend = |version: &ModelVersion| version.backend.map_or("the default", BackendKind::name);
+        let old = before.rewrite.settings().unwrap_or("none");
+        let new = version.rewrite.settings().unwrap_or("none");
+
         let mut changes = Changes::default();
-        if let Some(before) = self.version_before(version.version) {
-            changes.value("the format", before.kind, version.kind);
-            let backend = |version: &ModelVersion| version.backend.map_or("the default", BackendKind::name);
-            changes.value("the backend", backend(before), backend(version));
-            let [old, new] = [before, version].map(|it| it.rewrite.settings().unwrap_or("none"));
-            changes.value("the processing", format!("`{old}`"), format!("`{new}`"));
-            changes.inputs(&before.inputs, &version.inputs);
-            changes.outputs(&before.outputs, &version.outputs);
-        }
+        changes.value("the format", before.kind, version.kind);
+        changes.value("the backend", backend(before), backend(version));
+        changes.value("the processing", format!("`{old}`"), format!("`{new}`"));
+        changes.inputs(&before.inputs, &version.inputs);
+        changes.outputs(&before.outputs, &version.outputs);
         changes.0
     }
 }
 
+/// The sentences so far. Each method compares one aspect of the two versions, and adds sentences if it
+/// differs.
 #[derive(Default)]
 struct Changes(Vec<String>);
 
@@ -40,16 +44,20 @@ impl Changes {
         let features =
             |inputs: &[InputSignature]| inputs.iter().flat_map(|input| input.features.clone()).collect();
         self.names("features", features(before), features(after));
+
         for input in after {
             // The only input is the same one, whatever an exporter calls it.
             let is_only = before.len() == 1 && after.len() == 1;
             let Some(old) = before.iter().find(|old| is_only || old.name == input.name) else { continue };
             self.value(&format!("the type of `{}`", input.name), old.kind, input.kind);
             self.value(&format!("null in `{}`", input.name), null(old), null(input));
+
             let known: BTreeMap<_, _> = categories(old).collect();
             for (feature, now) in categories(input) {
-                if let Some(old) = known.get(feature).filter(|old| **old != now) {
-                    self.names(&format!("categories of `{feature}`"), values(*old), values(now));
+                if let Some(&earlier) = known.get(feature)
+                    && earlier != now
+                {
+                    self.names(&format!("categories of `{feature}`"), values(earlier), values(now));
                 }
             }
         }
@@ -58,12 +66,15 @@ impl Changes {
     fn outputs(&mut self, before: &[OutputSignature], after: &[OutputSignature]) {
         let names = |outputs: &[OutputSignature]| outputs.iter().map(|output| output.name.clone()).collect();
         self.names("outputs", names(before), names(after));
+
         for output in after {
+            // An output that was renamed in the graph is still the same one if it has the same standard name.
             let standard = output.standard_name(after);
             let is_standard =
                 |old: &&OutputSignature| standard.is_some() && old.standard_name(before) == standard;
             let named = before.iter().find(|old| old.name == output.name);
             let Some(old) = named.or_else(|| before.iter().find(is_standard)) else { continue };
+
             self.value(&format!("the type of `{}`", output.name), old.kind, output.kind);
             self.value(&format!("`{}`", output.name), old.role, output.role);
             let labels = |output: &OutputSignature| output.labels().map(str::to_owned).collect();
@@ -77,29 +88,33 @@ impl Changes {
         }
     }
 
+    /// Reports the names that were added or removed, and whether the common ones have changed their order.
     fn names(&mut self, what: &str, before: Vec<String>, after: Vec<String>) {
-        let old = BTreeSet::from_iter(&before);
-        let new = BTreeSet::from_iter(&after);
+        let old: BTreeSet<&String> = before.iter().collect();
+        let new: BTreeSet<&String> = after.iter().collect();
         let (kept, removed): (Vec<_>, Vec<_>) = before.iter().partition(|name| new.contains(name));
         let (ordered, added): (Vec<_>, Vec<_>) = after.iter().partition(|name| old.contains(name));
+
         for (verb, names) in [("added", added), ("removed", removed)] {
-            if !names.is_empty() {
-                let shown: Vec<String> =
-                    names.iter().take(SHOWN).map(|name| format!("`{name:.64}`")).collect();
-                let more = if names.len() > SHOWN {
-                    format!(" and {} more", names.len() - SHOWN)
-                } else {
-                    String::new()
-                };
-                self.0.push(format!("{what} {verb}: {}{more}", shown.join(", ")));
+            if names.is_empty() {
+                continue;
             }
+            let shown: Vec<String> = names.iter().take(SHOWN).map(|name| format!("`{name:.64}`")).collect();
+            let more = if names.len() > SHOWN {
+                format!(" and {} more", names.len() - SHOWN)
+            } else {
+                String::new()
+            };
+            self.0.push(format!("{what} {verb}: {}{more}", shown.join(", ")));
         }
+
         if kept != ordered {
             self.0.push(format!("the {what} are in another order"));
         }
     }
 }
 
+/// Describes how an input treats a null feature.
 fn null(input: &InputSignature) -> String {
     match (&input.missing, input.null) {
         (Some(text), _) => format!("passed as {text:?}"),
@@ -108,9 +123,13 @@ fn null(input: &InputSignature) -> String {
     }
 }
 
+/// Each feature of an input, with its categories if it has any.
 fn categories(input: &InputSignature) -> impl Iterator<Item = (&String, Option<&Categories>)> {
-    let of = |(at, feature)| (feature, input.categories.get(at).and_then(Option::as_deref));
-    input.features.iter().enumerate().map(of)
+    input
+        .features
+        .iter()
+        .enumerate()
+        .map(|(index, feature)| (feature, input.categories.get(index).and_then(Option::as_deref)))
 }
 
 fn values(categories: Option<&Categories>) -> Vec<String> {

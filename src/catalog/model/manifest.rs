@@ -1,4 +1,8 @@
-//! Model manifests: the description beside a model file.
+//! Model manifests: the TOML file beside a model file, which a deploy reads.
+//!
+//! A manifest says what the model file itself does not: which named features fill each input, what the
+//! classes of each output are called, and which *golden samples* (inputs with expected outputs) every node
+//! must reproduce before the model is deployed.
 
 use embergrid_api::resource::model::Training;
 use embergrid_types::{Document, Error, Result, check_name};
@@ -46,7 +50,7 @@ pub struct Manifest {
     /// Samples that the deployed model must reproduce.
     #[serde(default)]
     pub golden: Option<GoldenFile>,
-    /// The origin of the model.
+    /// The provenance of the model.
     #[serde(default)]
     pub training: Training,
 }
@@ -162,6 +166,7 @@ impl Manifest {
         Rewrite::of(self)
     }
 
+    /// Checks that the settings for pre- and postprocessing fit the model's format and each other.
     fn check_rewrite(&self) -> Result<()> {
         if self.rewrite() != Rewrite::None && self.kind != ModelKind::Onnx {
             return Err(Error::invalid(
@@ -174,6 +179,7 @@ impl Manifest {
             )
             .hint("add [[outputs]] with a `name`, and `pooling` or `activation`"));
         }
+
         let is_class = |output: &OutputFile| output.activation.is_some() || !output.labels.is_empty();
         if let Some(output) = self.outputs.iter().find(|output| output.is_embedding() && is_class(output)) {
             return Err(Error::invalid(format!(
@@ -182,6 +188,7 @@ impl Manifest {
             ))
             .hint("keep either `pooling` and `normalize`, or `activation` and `labels`"));
         }
+
         let Some(text) = &self.text else { return Ok(()) };
         if !(1..=2).contains(&text.features.len()) {
             return Err(Error::invalid("[text] has one feature, or two for a model that reads pairs"));
@@ -198,10 +205,13 @@ impl Manifest {
         check_beside("file", &self.file)?;
         self.check_rewrite()?;
         self.training.check()?;
+
         let Some(golden) = &self.golden else { return Ok(()) };
-        golden.dirs.iter().try_for_each(|dir| check_beside("a golden sample", dir))?;
-        let fits = |tolerance: f64| tolerance.is_finite() && tolerance >= 0.0;
-        if !fits(golden.rtol) || !fits(golden.atol) {
+        for dir in &golden.dirs {
+            check_beside("a golden sample", dir)?;
+        }
+        let is_valid = |tolerance: f64| tolerance.is_finite() && tolerance >= 0.0;
+        if !is_valid(golden.rtol) || !is_valid(golden.atol) {
             return Err(Error::invalid("rtol and atol are finite and not negative"));
         }
         Ok(())
@@ -319,7 +329,8 @@ library = "scikit-learn==1.7"
         );
         assert_eq!(
             refusal("\"f32\"", "\"float\""),
-            "m.toml:9: there is no choice `float` (expected one of `f32`, `f64`, `i64`, `i32`, `bool`, `str`, `bytes`)"
+            "m.toml:9: there is no choice `float` \
+             (expected one of `f32`, `f64`, `i64`, `i32`, `bool`, `str`, `bytes`)"
         );
         for path in ["../model.onnx", "/model.onnx", "", "a//b", "c:\\x"] {
             let text = FILE.replace("model.onnx", &path.replace('\\', "\\\\"));

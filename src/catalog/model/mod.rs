@@ -38,7 +38,7 @@ pub struct Model {
     /// own for drift.
     #[serde(default)]
     pub(crate) references: BTreeMap<u32, BTreeMap<String, Blob>>,
-    /// By version. Data directories and backups from before this field have none.
+    /// The provenance of each version. Data directories and backups from before this field have none.
     #[serde(default)]
     pub(crate) origins: BTreeMap<u32, VersionOrigin>,
 }
@@ -150,7 +150,8 @@ pub struct InputSignature {
     /// The text that stands for a null feature; for inputs of text.
     #[serde(default)]
     pub missing: Option<String>,
-    /// By feature: the categories that the model knows by codes, if it does. Empty: none.
+    /// For each feature, its categories if the model knows them by codes. The list is empty if no feature has
+    /// any.
     #[serde(default)]
     pub categories: Vec<Option<Arc<Categories>>>,
 }

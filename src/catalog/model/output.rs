@@ -1,4 +1,8 @@
-//! The outputs of a model, and their standard names, which are the same in every format.
+//! The outputs of a model, and their standard names.
+//!
+//! Each exporter names the outputs of its graphs differently. So an output also goes by the name of its
+//! [role](OutputRole), such as `probabilities`, and a binding that uses this *standard name* works with every
+//! model format.
 
 use std::fmt;
 
@@ -52,7 +56,10 @@ impl OutputSignature {
 
     /// The classes that it gives probabilities for; none in any other role.
     pub fn classes(&self) -> Vec<String> {
-        self.labels().filter(|_| self.role == OutputRole::Probabilities).map(str::to_owned).collect()
+        if self.role != OutputRole::Probabilities {
+            return Vec::new();
+        }
+        self.labels().map(str::to_owned).collect()
     }
 
     /// Whether its negative class can have no score: only the standard name of probabilities offers the
@@ -63,15 +70,19 @@ impl OutputSignature {
 
     /// Whether its elements have no names but their positions.
     pub fn is_numbered(&self) -> bool {
-        self.labels().enumerate().all(|(at, label)| label.parse() == Ok(at))
+        self.labels().enumerate().all(|(index, label)| label.parse() == Ok(index))
     }
 
     /// The name of its role, unless another of the model's `outputs` has that role or that name.
     pub fn standard_name(&self, outputs: &[OutputSignature]) -> Option<&'static str> {
+        if self.role == OutputRole::Other {
+            return None;
+        }
+
         let name = self.role.name();
         let mut others = outputs.iter().filter(|other| other.name != self.name);
         let is_taken = others.any(|other| other.role == self.role || other.name == name);
-        (self.role != OutputRole::Other && !is_taken).then_some(name)
+        if is_taken { None } else { Some(name) }
     }
 }
 

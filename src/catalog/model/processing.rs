@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::{Manifest, OutputFile};
 
-/// How far the file of a version differs from the one that was uploaded, with the manifest's settings as
-/// text.
+/// The steps that a deploy has added to the uploaded model file. The text lists the manifest's settings for
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rewrite {
-    /// It is the same.
+    /// The file is unchanged.
     #[default]
     None,
     /// An output is pooled, normalised or has an activation.
@@ -23,12 +23,16 @@ pub enum Rewrite {
 impl Rewrite {
     pub(crate) fn of(manifest: &Manifest) -> Rewrite {
         let text = manifest.text.iter().map(TextFile::settings);
-        let inputs = Vec::from_iter(text.chain(manifest.image.iter().map(ImageFile::settings)));
-        let outputs = Vec::from_iter(manifest.outputs.iter().flat_map(output_settings));
-        match (inputs.is_empty(), outputs.is_empty()) {
-            (true, true) => Rewrite::None,
-            (true, false) => Rewrite::Outputs(outputs.join(", ")),
-            (false, _) => Rewrite::Inputs([inputs, outputs].concat().join(", ")),
+        let image = manifest.image.iter().map(ImageFile::settings);
+        let inputs: Vec<String> = text.chain(image).collect();
+        let outputs: Vec<String> = manifest.outputs.iter().flat_map(output_settings).collect();
+
+        if !inputs.is_empty() {
+            Rewrite::Inputs([inputs, outputs].concat().join(", "))
+        } else if !outputs.is_empty() {
+            Rewrite::Outputs(outputs.join(", "))
+        } else {
+            Rewrite::None
         }
     }
 
@@ -42,14 +46,21 @@ impl Rewrite {
 }
 
 fn output_settings(output: &OutputFile) -> Vec<String> {
-    let settings = [
-        (output.pooling == Some(Pooling::Mean), "mean pooling"),
-        (output.pooling == Some(Pooling::First), "first token"),
-        (output.normalize, "normalized"),
-        (output.activation == Some(Activation::Softmax), "softmax"),
-        (output.activation == Some(Activation::Sigmoid), "sigmoid"),
-    ];
-    settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text.to_owned()).collect()
+    let mut settings = Vec::new();
+    match output.pooling {
+        Some(Pooling::Mean) => settings.push("mean pooling".to_owned()),
+        Some(Pooling::First) => settings.push("first token".to_owned()),
+        None => {}
+    }
+    if output.normalize {
+        settings.push("normalized".to_owned());
+    }
+    match output.activation {
+        Some(Activation::Softmax) => settings.push("softmax".to_owned()),
+        Some(Activation::Sigmoid) => settings.push("sigmoid".to_owned()),
+        None => {}
+    }
+    settings
 }
 
 impl TextFile {
@@ -129,7 +140,7 @@ pub enum Extent {
     Sides([usize; 2]),
 }
 
-/// The rounding of half an odd margin.
+/// The rounding of a central crop's offset, which is half the margin, if that margin is odd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CropRounding {

@@ -1,4 +1,8 @@
-//! The kind `backup`.
+//! The resource kind `backup`: a schedule that writes backups of the cluster into a directory of a connection
+//! (a file system or an S3 bucket), and deletes old ones.
+//!
+//! A backup has the rows of all maps, whoever may read them. Besides storing schedules, this module therefore
+//! keeps each directory private: see [`check_all`].
 
 use std::{
     path::{Path, PathBuf},
@@ -97,14 +101,18 @@ impl Kind for BackupSpec {
         let last = match Self::entry(catalog, name) {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
-                let stays =
+                // A schedule that moves forgets its last backup, so that one is due in the new location.
+                let is_same_location =
                     before.spec.connection == spec.connection && before.directory() == spec.directory(name);
-                before.last.clone().filter(|_| stays)
+                if is_same_location { before.last.clone() } else { None }
             }
-            None => check_limit("backup schedules", catalog.stored.schedules.len(), MAX_BACKUP_SCHEDULES)
-                .map(|()| None)?,
+            None => {
+                check_limit("backup schedules", catalog.stored.schedules.len(), MAX_BACKUP_SCHEDULES)?;
+                None
+            }
         };
         check_members(catalog, catalog.connection(&spec.connection)?)?;
+
         let schedule =
             BackupSchedule { name: name.clone(), spec, cadence, applied_at: set.at, last, error: None };
         catalog.stored.schedules.insert(name.clone(), Arc::new(schedule));
@@ -120,37 +128,42 @@ impl Kind for BackupSpec {
     }
 
     fn leftovers(_: &Catalog, schedule: &BackupSchedule) -> Vec<String> {
-        Vec::from_iter(
-            schedule.last.iter().map(|last| format!("its backups stay; the last is {}", last.location)),
-        )
+        match &schedule.last {
+            Some(last) => vec![format!("its backups stay; the last is {}", last.location)],
+            None => Vec::new(),
+        }
     }
 
     fn changes(before: Option<&BackupSchedule>, after: &BackupSchedule) -> Vec<String> {
+        let mut changes = Vec::new();
+        if after.last.is_none() && !after.spec.paused {
+            changes.push("a backup begins now: `embergrid get backup` shows its result".to_owned());
+        }
         let has_moved = before.is_some_and(|before| before.last.is_some() && after.last.is_none());
-        let changes = [
-            (
-                after.last.is_none() && !after.spec.paused,
-                "a backup begins now: `embergrid get backup` shows its result",
-            ),
-            (has_moved, "the backups in the former location stay, and are no longer deleted"),
-        ];
-        changes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+        if has_moved {
+            changes.push("the backups in the former location stay, and are no longer deleted".to_owned());
+        }
+        changes
     }
 }
 
-/// Checks each schedule against its connection. No other schedule may share its directory, or it would delete
-/// its backups; and no other connection may reach it, or a source could read the rows of all maps.
+/// Checks each schedule against its connection, and that nothing else uses its directory.
+///
+/// Two schedules in one directory would delete each other's backups. And if a connection for sources and
+/// sinks reached the directory, a source could read the rows of all maps from it.
 pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
     let mut taken: Vec<(&str, PathBuf)> = Vec::new();
     for (name, schedule) in &catalog.stored.schedules {
         let within = |error: Error| error.within(format_args!("backup `{name}`"));
         let connection = catalog.connection(&schedule.spec.connection)?;
         schedule.spec.check_against(name, connection).map_err(within)?;
+
         let place = place(connection, schedule.directory());
         if let Some((other, _)) = taken.iter().find(|(_, taken)| *taken == place) {
             let error = Error::conflict(format!("the backup `{other}` has the same directory"));
             return Err(within(error.hint("give each its own `path`")));
         }
+
         let mut others =
             catalog.stored.connectors.connections.iter().filter(|(_, other)| !other.serves_backups());
         if let Some((other, _)) = others.find(|(_, other)| reaches(other, &place)) {
@@ -161,24 +174,31 @@ pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
                 error.hint(format!("keep the backups elsewhere, or limit `{other}` with `paths`")),
             ));
         }
+
         taken.push((name, place));
     }
     Ok(())
 }
 
-/// Makes a backup due for the schedules of a connection that is about to move: its new place has none.
+/// Makes a backup due for the schedules of a connection whose new `spec` points to another place, because
+/// that place has no backup yet. It must be called before the spec is stored.
 pub(super) fn follow_connection(catalog: &mut Catalog, name: &str, spec: &ConnectionSpec, at: Timestamp) {
-    if catalog.connection(name).is_ok_and(|before| place(before, "") != place(spec, "")) {
-        for schedule in
-            catalog.stored.schedules.values_mut().filter(|it| it.spec.connection == name).map(Arc::make_mut)
-        {
-            (schedule.last, schedule.applied_at) = (None, at);
+    let moves = catalog.connection(name).is_ok_and(|before| place(before, "") != place(spec, ""));
+    if !moves {
+        return;
+    }
+
+    for schedule in catalog.stored.schedules.values_mut() {
+        if schedule.spec.connection == name {
+            let schedule = Arc::make_mut(schedule);
+            schedule.last = None;
+            schedule.applied_at = at;
         }
     }
 }
 
-/// A directory of a connection, as a path that is the same through any connection. Only the name tells
-/// buckets apart.
+/// A directory of a connection, as a path that is the same through any connection. Buckets are told apart
+/// only by their names, not by their endpoints.
 fn place(connection: &ConnectionSpec, directory: &str) -> PathBuf {
     PathBuf::from(match connection {
         ConnectionSpec::Files(files) => format!("files/{}/{directory}", files.directory),
@@ -189,8 +209,11 @@ fn place(connection: &ConnectionSpec, directory: &str) -> PathBuf {
 
 /// Whether the connectors of a connection may use a [`place`], or anything in it.
 fn reaches(connection: &ConnectionSpec, target: &Path) -> bool {
-    let allowed =
-        connection.allow_list().map_or(vec![""], |paths| paths.iter().map(String::as_str).collect());
+    // Without an allow list, the connectors may use the whole connection.
+    let allowed: Vec<&str> = match connection.allow_list() {
+        Some(paths) => paths.iter().map(String::as_str).collect(),
+        None => vec![""],
+    };
     let mut places = allowed.into_iter().map(|directory| place(connection, directory));
     places.any(|place| target.starts_with(&place) || place.starts_with(target))
 }

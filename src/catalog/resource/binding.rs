@@ -1,11 +1,14 @@
-//! The kind `binding`.
+//! The resource kind `binding`: a rule that scores the rows of a map with a model when they are written.
+//!
+//! [`bindings`] makes the changes. This file states the grants that they need, and explains each change to
+//! the user. Every definition of a binding is a numbered *revision*. The *stable* one serves the rows, and a
+//! *candidate* may be tried beside it, step by step, until it is promoted or rolled back.
 
 use std::sync::Arc;
 
 use embergrid_api::resource::{
     Json, Spec, SpecError,
     binding::{BindingFile, BindingSpec, BindingStatus},
-    decision::DecisionSpec,
     diff,
     map::MapSpec,
     model::ModelSpec,
@@ -29,7 +32,8 @@ impl Kind for BindingSpec {
     const INFO: KindInfo = KindInfo {
         depends_on: &[MapSpec::KIND, ModelSpec::KIND],
         ..KindInfo::new(
-            "Get: any grant on its map; features, rules and reasons need `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `predict` on the model.",
+            "Get: any grant on its map; features, rules and reasons need `read`. Delete: `admin` on its \
+             map. Apply: that, `read` on its map, and `predict` on the model.",
         )
     };
 
@@ -68,25 +72,29 @@ impl Kind for BindingSpec {
     }
 
     fn withhold(_: &str, spec: &mut Self) -> Option<String> {
-        spec.withhold_expressions().then(|| spec.map.clone())
+        let had_expressions = spec.withhold_expressions();
+        had_expressions.then(|| spec.map.clone())
     }
 
     fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
         Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Describe(&binding.spec.map)))
     }
 
-    /// The present binding may score another map than the spec that replaces it.
+    /// This is the grant on the map of the present binding, which may differ from the map of the spec that
+    /// replaces it.
     fn to_change<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
         Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Define(&binding.spec.map)))
     }
 
-    /// Writers get the scores, so a binding runs the model on any input, and reveals the columns that it
-    /// reads, also without an expression.
+    /// Writers get the scores back, so a binding lets its author run the model on any input, which takes
+    /// `predict`. The scores also reveal the columns that the model reads, even without an expression, which
+    /// takes `read`.
     fn to_refer<'a>(_: &Catalog, spec: &'a Self, _: Option<&Binding>) -> Vec<Action<'a>> {
-        [Action::Define(&spec.map), Action::Read(&spec.map)]
-            .into_iter()
-            .chain(spec.model_name().map(Action::Predict))
-            .collect()
+        let mut actions = vec![Action::Define(&spec.map), Action::Read(&spec.map)];
+        if let Some(model) = spec.model_name() {
+            actions.push(Action::Predict(model));
+        }
+        actions
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
@@ -103,18 +111,30 @@ impl Kind for BindingSpec {
     }
 
     fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
-        if let Some(before) = before.filter(|before| before.revision == after.revision) {
+        // If the stable revision is the same, only the candidate can have changed.
+        if let Some(before) = before
+            && before.revision == after.revision
+        {
             return candidate_changes(before, after);
         }
+
         let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
         let mut changes = Vec::new();
-        if let Some(before) = before.filter(|before| before.map == after.map && after.previous.is_none()) {
+
+        // On the same map, only a rollback makes a revision without a previous one.
+        if let Some(before) = before
+            && before.map == after.map
+            && after.previous.is_none()
+        {
             changes.push(format!(
                 "revision {} is rolled back: the one before it serves again, as revision {}",
                 before.revision, after.revision
             ));
         }
-        if let Some((model, version)) = model.as_ref().zip(*model_version) {
+
+        if let Some(model) = model
+            && let Some(version) = model_version
+        {
             changes.push(format!("it scores `{map}` with `{model}`, version {version}"));
         }
         if model.is_some() && before.is_none_or(|before| before.id != after.id) {
@@ -124,9 +144,15 @@ impl Kind for BindingSpec {
         }
         changes.extend(classes_by_position(after));
         changes.extend(decision_changes(before, after));
-        changes.extend(before.and_then(|before| dropped_reasons(before, after)));
-        changes.extend(before.and_then(|before| pin_change(before, after)));
-        if let Some(before) = before.filter(|before| before.spec.map != *map) {
+
+        let Some(before) = before else { return changes };
+        if let Some(change) = dropped_reasons(before, after) {
+            changes.push(change);
+        }
+        if let Some(change) = pin_change(before, after) {
+            changes.push(change);
+        }
+        if before.spec.map != *map {
             changes.push(format!(
                 "it no longer scores `{}`: the scores that it has stored there stay, but lose their lineage",
                 before.spec.map
@@ -136,7 +162,8 @@ impl Kind for BindingSpec {
     }
 }
 
-/// The classes that the spec has chosen by their position among texts, which is an accident of the alphabet.
+/// Warns of each output that chooses a class by its position although the classes are texts. Their order is
+/// an accident of the alphabet.
 fn classes_by_position(binding: &Binding) -> impl Iterator<Item = String> {
     binding.spec.outputs.iter().filter_map(|(column, text)| {
         let held = binding.quantities.get(column).filter(|held| held.is_text_by_position(text))?;
@@ -146,12 +173,15 @@ fn classes_by_position(binding: &Binding) -> impl Iterator<Item = String> {
     })
 }
 
-/// The stage of the candidate, and the start or the end of its guards.
+/// Describes the stage of the candidate, and the start or the end of its guards, the limits by which its
+/// steps pass or are rolled back automatically.
 fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
     let Some(candidate) = &after.candidate else {
-        let dropped = before.candidate.iter().map(|dropped| dropped.binding.revision);
-        return dropped.map(|revision| format!("revision {revision} was rolled back")).collect();
+        let Some(dropped) = &before.candidate else { return Vec::new() };
+        let revision = dropped.binding.revision;
+        return vec![format!("revision {revision} was rolled back")];
     };
+
     let mut changes = vec![format!(
         "revision {} is a {candidate} beside revision {}",
         candidate.binding.revision, after.revision
@@ -159,6 +189,7 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
     if before.candidate.is_none() {
         changes.extend(differences(after, &candidate.binding));
     }
+
     let was_guarded = before.candidate.as_ref().is_some_and(|before| before.plan.is_some());
     match &candidate.plan {
         Some(plan) if !was_guarded => {
@@ -167,6 +198,7 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
             let RolloutSpec { hold, min_rows, .. } = plan;
             changes
                 .push(format!("next: {later}promotion; each step takes at least {hold} and {min_rows} rows"));
+
             if !plan.exempt.is_empty() {
                 changes.push(format!("exempt from max_ratio: `{}`", plan.exempt.join("`, `")));
             }
@@ -174,7 +206,11 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
                 changes.push("it has no [rollout], so the default limits apply".to_owned());
             }
             if candidate.binding.spec.decision.is_none() {
-                changes.push("it has no [decision], so the guards notice failed and late scores, but not different ones".to_owned());
+                changes.push(
+                    "it has no [decision], so the guards notice failed and late scores, but not different \
+                     ones"
+                        .to_owned(),
+                );
             }
         }
         None if was_guarded => {
@@ -185,28 +221,33 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
     changes
 }
 
-/// How a candidate differs from the stable revision. An outdated file differs in more than its author
-/// intends.
+/// Lists the differences between a candidate and the stable revision. This lets the author of an outdated
+/// file see that it changes more than intended.
 fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
     let pinned = stable.pinned_spec();
     if pinned == candidate.spec {
         return vec!["it does not differ from the stable revision".to_owned()];
     }
+
     let mut lines = diff(Some(&Json::of(&pinned)), &Json::of(&candidate.spec)).unwrap_or_default();
-    lines.extend(candidate.quantities.iter().filter_map(|(column, new)| {
-        let old = stable.quantities.get(column)?.to_string();
+    for (column, new) in &candidate.quantities {
+        let Some(old) = stable.quantities.get(column) else { continue };
+        let old = old.to_string();
         let new = new.to_string();
-        (old != new).then(|| format!("it fills `{column}` with `{new}`, the stable revision with `{old}`"))
-    }));
+        if old != new {
+            lines.push(format!("it fills `{column}` with `{new}`, the stable revision with `{old}`"));
+        }
+    }
     lines
 }
 
-/// The start or the end of a pin by a promotion or a rollback. A file from before that would undo it
-/// unnoticed.
+/// Reports that a promotion or a rollback has pinned the model version, or that a file has replaced such a
+/// version. Otherwise, applying a file from before the pin would undo it unnoticed.
 fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
     match &after.left_alias {
         Some(alias) => Some(format!(
-            "its version is pinned: it no longer follows `{alias}`, until you apply a file that names this alias"
+            "its version is pinned: it no longer follows `{alias}`, until you apply a file that names this \
+             alias"
         )),
         None if before.is_pinned && !after.is_pinned && before.model() != after.model() => Some(format!(
             "this replaces `{}`, which a promotion or a rollback had pinned",
@@ -216,26 +257,37 @@ fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
     }
 }
 
-/// The rules in their order, which a diff does not show, and the columns of decisions that are given up.
-fn decision_changes(before: Option<&Binding>, after: &Binding) -> impl Iterator<Item = String> {
-    let rules = after.spec.decision.iter().map(|decision| {
+/// Lists the rules in their order, which a diff does not show, and the columns of decisions that the binding
+/// no longer writes.
+fn decision_changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
+    let mut changes = Vec::new();
+    if let Some(decision) = &after.spec.decision {
         let rules = listing(decision.rules.iter().map(|rule| rule.name.as_str()));
-        format!("revision {} {RULE_ORDER} {rules}, in this order", after.revision)
-    });
-    let written = before.and_then(|before| before.spec.decision.as_ref()).into_iter();
-    let dropped = written.flat_map(DecisionSpec::columns);
-    let dropped = dropped.filter(|column| after.spec.columns().all(|kept| kept != *column));
-    rules.chain(dropped.map(|column| {
-        format!("it no longer decides into `{column}`: a row of a state map loses that value when it is overwritten")
-    }))
+        changes.push(format!("revision {} {RULE_ORDER} {rules}, in this order", after.revision));
+    }
+
+    if let Some(decision) = before.and_then(|before| before.spec.decision.as_ref()) {
+        for column in decision.columns() {
+            if after.spec.columns().all(|kept| kept != column) {
+                changes.push(format!(
+                    "it no longer decides into `{column}`: a row of a state map loses that value when it \
+                     is overwritten"
+                ));
+            }
+        }
+    }
+    changes
 }
 
-/// The column of reasons that is given up.
+/// Reports a column of reasons that the binding no longer writes.
 fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
     let column = &before.spec.reasons.as_ref()?.column;
-    after.spec.columns().all(|kept| kept != column).then(|| {
-        format!("it no longer stores reasons in `{column}`: a row of a state map loses them when it is overwritten")
-    })
+    if after.spec.columns().any(|kept| kept == column) {
+        return None;
+    }
+    Some(format!(
+        "it no longer stores reasons in `{column}`: a row of a state map loses them when it is overwritten"
+    ))
 }
 
 impl Command {

@@ -1,4 +1,12 @@
 //! A set of resources that is applied atomically, as one command.
+//!
+//! This is the path of `embergrid apply`. The node that gets the request [parses](ChangeSet::parse) the
+//! user's documents, [checks the grants](ChangeSet::authorize), and previews the set on a copy of its
+//! catalog. It then proposes the set to the control group, and every node applies it.
+//!
+//! Another command may come between the preview and the proposal. The set therefore carries the versions of
+//! the resources that it replaces, and has no effect if one of them has changed (optimistic concurrency
+//! control).
 
 use std::collections::BTreeMap;
 
@@ -56,7 +64,7 @@ pub struct Definition {
     pub kind: String,
     /// The name.
     pub name: String,
-    /// The JSON of the kind's `Checked`.
+    /// The validated spec: the JSON of the kind's `Checked` type.
     checked: String,
     /// The digest of the access token that the resource gets if it is created, for a kind that issues tokens.
     pub token: Option<Digest>,
@@ -72,7 +80,7 @@ impl Definition {
         Json::parse_str(&self.checked)
     }
 
-    /// Names the resource in an error that does not yet.
+    /// Adds the name of the resource to an error, unless its message has it already.
     fn blame(&self, error: Error) -> Error {
         let resource = format!("{} `{}`", self.kind, self.name);
         if error.message.contains(&resource) { error } else { error.within(resource) }
@@ -106,6 +114,7 @@ impl ChangeSet {
         let documents = documents.collect::<Result<Vec<_>>>()?;
         let syntaxes = syntaxes();
 
+        // The key sorts the resources by kind, in dependency order, and then by name.
         let mut found = BTreeMap::new();
         let mut checked_bytes = 0;
         for document in &documents {
@@ -114,9 +123,11 @@ impl ChangeSet {
                 let definition = kind_named(declared.kind)?.read(&declared)?;
                 checked_bytes += definition.checked.len();
                 check_bound("bytes of expanded specs", checked_bytes, MAX_CHECKED_BYTES)?;
-                let order = (syntaxes.iter().position(|syntax| syntax.kind == declared.kind), declared.name);
+
+                let kind_index = syntaxes.iter().position(|syntax| syntax.kind == declared.kind);
+                let key = (kind_index, declared.name);
                 if let Some((twice, first, offset)) =
-                    found.insert(order, (definition, document, declared.offset))
+                    found.insert(key, (definition, document, declared.offset))
                 {
                     return Err(declared_twice(
                         &twice,
@@ -128,11 +139,16 @@ impl ChangeSet {
         }
         if found.is_empty() {
             return Err(Error::invalid("expected at least one resource, got none").hint(
-                "begin each resource with a line `[KIND.NAME]`; with curl, use `--data-binary @FILE`, because `-d` joins the lines",
+                "begin each resource with a line `[KIND.NAME]`; with curl, use `--data-binary @FILE`, \
+                 because `-d` joins the lines",
             ));
         }
+
+        // Resources of one kind may depend on each other too, as a map does on those that it looks up.
         let mut definitions: Vec<_> = found.into_values().map(|(definition, ..)| definition).collect();
-        definitions.chunk_by_mut(|a, b| a.kind == b.kind).try_for_each(sort_topologically)?;
+        for same_kind in definitions.chunk_by_mut(|a, b| a.kind == b.kind) {
+            sort_topologically(same_kind)?;
+        }
         Ok(ChangeSet::new(definitions))
     }
 
@@ -143,9 +159,10 @@ impl ChangeSet {
 
     /// Passes `check` each action that the set needs a grant for, and stops at its first error.
     pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
-        self.entries()?
-            .into_iter()
-            .try_for_each(|(kind, definition)| kind.authorize(catalog, definition, check))
+        for (kind, definition) in self.entries()? {
+            kind.authorize(catalog, definition, check)?;
+        }
+        Ok(())
     }
 
     /// The resource version in `catalog` of each resource of the set; `None` for one that does not exist.
@@ -160,18 +177,24 @@ impl ChangeSet {
     /// lacks a grant for it.
     pub(crate) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
         let Some(expected) = &self.expected else { return Ok(false) };
-        let is_denied = |user: &User| self.authorize(catalog, &|need| user.check(need.action())).is_err();
-        Ok(*expected != self.resource_versions(catalog)? || self.author(catalog).is_some_and(is_denied))
+        if *expected != self.resource_versions(catalog)? {
+            return Ok(true);
+        }
+
+        let Some(user) = self.author(catalog) else { return Ok(false) };
+        Ok(self.authorize(catalog, &|need| user.check(need.action())).is_err())
     }
 
     fn author<'a>(&self, catalog: &'a Catalog) -> Option<&'a User> {
         catalog.user_by_id(self.by?).map(|user| &**user)
     }
 
-    /// Applies the set to a copy of the catalog, which replaces it on success.
+    /// Applies the set to a copy of the catalog, which replaces the catalog on success. Returns the outcome
+    /// for each definition, in order.
     pub(crate) fn apply(&self, catalog: &mut Catalog) -> Result<Vec<Outcome>> {
         let entries = self.entries()?;
         let mut next = catalog.clone();
+
         for (kind, definition @ Definition { name, .. }) in &entries {
             check_name(kind.name(), name)?;
             if self.create_only && kind.exists(catalog, name) {
@@ -180,12 +203,15 @@ impl ChangeSet {
             }
             kind.apply(&mut next, definition, self).map_err(|error| definition.blame(error))?;
         }
+
+        // Rules that span resources are checked only now, so that they do not depend on the order in the set.
         for (kind, definition) in &entries {
             kind.finish(catalog, &mut next, &definition.name, self)
                 .map_err(|error| definition.blame(error))?;
         }
         neighbours::check_authors(catalog, &next)?;
         models::check_new_features(catalog, &next, self.author(catalog))?;
+
         let mut outcomes = Vec::with_capacity(entries.len());
         for (kind, Definition { name, .. }) in &entries {
             let outcome = kind.outcome(catalog, &next, name);
@@ -194,6 +220,7 @@ impl ChangeSet {
             }
             outcomes.push(outcome);
         }
+
         *catalog = next;
         Ok(outcomes)
     }
@@ -237,27 +264,40 @@ impl Command {
     }
 }
 
-/// Moves each definition behind its prerequisites, and behind those that create it or them. The definitions
-/// are of one kind, and sorted by name.
+/// Sorts definitions so that each follows those that it depends on. They must be of one kind, and sorted by
+/// name.
+///
+/// A definition depends on its prerequisites, as a map does on the maps that it looks up. It also depends on
+/// a definition that creates one of those, or itself, as a companion, as a map creates its latest map.
 fn sort_topologically(definitions: &mut [Definition]) -> Result<()> {
-    let index = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
+    // The index of the definition that creates each companion.
     let mut creators = BTreeMap::new();
-    for (at, definition) in definitions.iter().enumerate() {
-        let companion = kind_named(&definition.kind)?.companion(definition);
-        creators.extend(companion.filter(|name| *name != definition.name).map(|name| (name, at)));
+    for (index, definition) in definitions.iter().enumerate() {
+        if let Some(companion) = kind_named(&definition.kind)?.companion(definition)
+            && companion != definition.name
+        {
+            creators.insert(companion, index);
+        }
     }
-    let prerequisites = |definition: &Definition| {
+
+    // For each definition, the indexes of those that it depends on. Prerequisites outside the set are left
+    // out.
+    let index_of = |name: &String| definitions.binary_search_by(|other| other.name.cmp(name)).ok();
+    let mut graph: Vec<Vec<usize>> = Vec::new();
+    for definition in definitions.iter() {
         let names = kind_named(&definition.kind)?.prerequisites(definition)?;
+        let declared = names.iter().filter_map(index_of);
         let created = names.iter().chain([&definition.name]).filter_map(|name| creators.get(name).copied());
-        Ok(names.iter().filter_map(index).chain(created).collect())
-    };
-    let graph = definitions.iter().map(prerequisites).collect::<Result<Vec<_>>>()?;
+        graph.push(declared.chain(created).collect());
+    }
+
     let depths = depths(&graph).map_err(|cycle| {
-        let names = format_cycle(&cycle, |at| &definitions[at].name);
+        let names = format_cycle(&cycle, |index| &definitions[index].name);
         Error::invalid(format!("{}s refer to each other in a cycle: {names}", definitions[0].kind))
             .hint("remove one of the references")
     })?;
-    let depths: BTreeMap<_, _> = definitions.iter().map(|one| one.name.clone()).zip(depths).collect();
+    let depths: BTreeMap<_, _> =
+        definitions.iter().map(|definition| definition.name.clone()).zip(depths).collect();
     cold_sort_by_key(definitions, |definition| depths[&definition.name]);
     Ok(())
 }

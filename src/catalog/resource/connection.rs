@@ -1,4 +1,8 @@
-//! The kind `connection`.
+//! The resource kind `connection`: an external system, such as a Kafka cluster or a directory, with its
+//! address and the names of its secrets.
+//!
+//! Sources, sinks and backup schedules refer to a connection by its name. A change of the connection restarts
+//! its sources and sinks, and checks all of these again.
 
 use std::sync::Arc;
 
@@ -44,8 +48,8 @@ impl Kind for ConnectionSpec {
         connection.clone()
     }
 
-    /// An entry does not know its name, and another connection may have the same spec: so users are found by
-    /// address.
+    /// A stored connection does not know its name, and another one may have an equal spec. The resources that
+    /// use it are therefore found by comparing pointers.
     fn status(catalog: &Catalog, connection: &Self, _: Timestamp) -> ConnectionStatus {
         let is_this =
             |name: &str| catalog.connection(name).is_ok_and(|used| std::ptr::eq(&**used, connection));
@@ -94,14 +98,17 @@ impl Kind for ConnectionSpec {
             None => check_limit("connections", catalog.stored.connectors.connections.len(), MAX_CONNECTIONS)?,
         }
         check_members(catalog, &spec)?;
-        super::backup::follow_connection(catalog, name, &spec, set.at);
-        let all = &mut catalog.stored.connectors;
-        all.connections.insert(name.clone(), Arc::new(spec));
-        for source in all.sources.values_mut().filter(|source| source.spec.connection == *name) {
+
+        backup::follow_connection(catalog, name, &spec, set.at);
+        let connectors = &mut catalog.stored.connectors;
+        connectors.connections.insert(name.clone(), Arc::new(spec));
+
+        // A new resource version makes the tasks of the connection's sources and sinks connect again.
+        for source in connectors.sources.values_mut().filter(|source| source.spec.connection == *name) {
             let source = Arc::make_mut(source);
             source.connector = connector::changed(&source.connector);
         }
-        for sink in all.sinks.values_mut().filter(|sink| sink.spec.connection == *name) {
+        for sink in connectors.sinks.values_mut().filter(|sink| sink.spec.connection == *name) {
             let sink = Arc::make_mut(sink);
             sink.connector = connector::changed(&sink.connector);
         }
@@ -120,15 +127,17 @@ impl Kind for ConnectionSpec {
     }
 
     fn changes(before: Option<&Self>, _: &Self) -> Vec<String> {
-        Vec::from_iter(
-            before
-                .filter(|before| !before.serves_backups())
-                .map(|_| "its sources and sinks connect again, and keep their positions".to_owned()),
-        )
+        match before {
+            Some(before) if !before.serves_backups() => {
+                vec!["its sources and sinks connect again, and keep their positions".to_owned()]
+            }
+            _ => Vec::new(),
+        }
     }
 }
 
-/// Checks that the members can run the connectors of a connection.
+/// Checks that the members can run the connectors of a connection: a node that it names exists, and every
+/// node was built with its client.
 pub(super) fn check_members(catalog: &Catalog, connection: &ConnectionSpec) -> Result<()> {
     let nodes = || catalog.members().map(|member| &member.node);
     if let ConnectionSpec::Files(FilesConnection { node: Some(name), .. }) = connection
@@ -137,13 +146,16 @@ pub(super) fn check_members(catalog: &Catalog, connection: &ConnectionSpec) -> R
         return Err(Error::invalid(format!("the cluster has no node `{}`", shown_name(name)))
             .hint(format!("its nodes are {}", listing(nodes().map(|node| node.name.as_str())))));
     }
+
     let lacking = nodes().filter(|node| !node.connectors.is_built_for(connection));
     let lacking = listing(lacking.map(|node| node.name.as_str()));
-    match connection.feature().filter(|_| !lacking.is_empty()) {
-        None => Ok(()),
-        Some(feature) => {
-            Err(Error::conflict(format!("these nodes were built without the feature `{feature}`: {lacking}"))
-                .hint(format!("run a build with `--features {feature}` or `--features full` on every node")))
-        }
+    if let Some(feature) = connection.feature()
+        && !lacking.is_empty()
+    {
+        return Err(Error::conflict(format!(
+            "these nodes were built without the feature `{feature}`: {lacking}"
+        ))
+        .hint(format!("run a build with `--features {feature}` or `--features full` on every node")));
     }
+    Ok(())
 }

@@ -1,8 +1,9 @@
-//! The behaviour that the kinds `source` and `sink` share.
+//! The behaviour that the resource kinds `source` and `sink`, together called connectors, share.
 //!
-//! A connector is created together with the map of its dead letters, and deleted with it. It keeps its map,
-//! its connection and its topic, table or path for life, because its position means nothing elsewhere. Any
-//! other change restarts its tasks from that position, and lets it run again if it has failed.
+//! A connector is created together with the map of its *dead letters*, the records that it has given up, and
+//! is deleted with it. It keeps its map, its connection and its topic, table or path for life, because its
+//! position means nothing elsewhere. Any other change restarts its tasks from that position, and lets it run
+//! again if it has failed.
 
 use embergrid_api::resource::{
     Spec,
@@ -36,14 +37,16 @@ impl<S> CheckedSpec<S> {
         Ok(CheckedSpec { spec, dead_letter_map: dead_letters::map_name(name) })
     }
 
-    /// The grant to adopt an existing map for dead letters: the connector will write it, and delete it.
+    /// The grant that a new connector needs if the map for its dead letters exists already. The connector
+    /// adopts that map: it will write it, and delete it.
     pub(super) fn to_adopt(&self, catalog: &Catalog, is_new: bool) -> Option<Action<'_>> {
-        (is_new && catalog.map(&self.dead_letter_map).is_ok())
-            .then_some(Action::Define(&self.dead_letter_map))
+        let adopts = is_new && catalog.map(&self.dead_letter_map).is_ok();
+        adopts.then_some(Action::Define(&self.dead_letter_map))
     }
 }
 
-/// The grant for `action` on the map of a connector, if the connector exists.
+/// The grant for `action` on the map of a connector. If the connector does not exist, `map` is `None`, and
+/// any user who may connect passes.
 pub(super) fn need<'a>(map: Option<&'a String>, action: fn(&'a str) -> Action<'a>) -> Need<'a> {
     Need::Indirect(map.map_or(Action::Connect, |map| action(map)))
 }
@@ -56,11 +59,13 @@ pub(super) fn create(catalog: &mut Catalog, name: &str, connection: &str, map: &
     }
     check_limit("sources and sinks", catalog.stored.connectors.iter().count(), MAX_CONNECTORS)?;
     check_members(catalog, catalog.connection(connection)?)?;
+
     let map = catalog.map(map)?.id;
     let dead_letters = dead_letters::create(catalog, name)?;
     if map == dead_letters {
         return Err(Error::invalid("its map is that of its own dead letters").hint("choose another name"));
     }
+
     catalog.stored.connectors.last_id += 1;
     let id = ConnectorId(catalog.stored.connectors.last_id);
     Ok(Connector {
@@ -74,7 +79,8 @@ pub(super) fn create(catalog: &mut Catalog, name: &str, connection: &str, map: &
     })
 }
 
-/// The connector after a change of its spec or its connection, which may have removed the cause of a failure.
+/// The connector after a change of its spec or its connection. The new resource version restarts its tasks. A
+/// failed connector runs again, because the change may have removed the cause.
 pub(super) fn changed(connector: &Connector) -> Connector {
     let state = match connector.state {
         RunState::Paused => RunState::Paused,
@@ -83,7 +89,8 @@ pub(super) fn changed(connector: &Connector) -> Connector {
     Connector { resource_version: connector.resource_version + 1, state, ..connector.clone() }
 }
 
-/// Refuses the first of these settings that has changed.
+/// Refuses a change of settings that a connector or a connection keeps for life. Each item of `settings` is a
+/// name, and whether that setting is unchanged.
 pub(super) fn check_kept(kind: &str, name: &str, settings: &[(&str, bool)]) -> Result<()> {
     match settings.iter().find(|(_, is_kept)| !is_kept) {
         None => Ok(()),
@@ -92,11 +99,13 @@ pub(super) fn check_kept(kind: &str, name: &str, settings: &[(&str, bool)]) -> R
     }
 }
 
-/// Deletes a connector, which `remove` takes out of its table, with its dead letters.
+/// Deletes a connector with its dead letters. `remove` takes it out of the sources or the sinks, and returns
+/// it.
 pub(super) fn delete(
     catalog: &mut Catalog,
     remove: impl FnOnce(&mut Connectors) -> Result<Connector>,
 ) -> Result<()> {
+    // Deleting the dead letters may still fail, so this works on a copy.
     let mut next = catalog.clone();
     let connector = remove(&mut next.stored.connectors)?;
     next.stored.connectors.awaiting_reset.remove(&connector.id);
@@ -106,6 +115,8 @@ pub(super) fn delete(
     Ok(())
 }
 
+/// The kind and name of each resource that a connector refers to: its map, its dead letters and its
+/// connection.
 pub(super) fn references<'a>(
     catalog: &'a Catalog,
     connector: &Connector,
@@ -131,7 +142,7 @@ pub(super) fn status(catalog: &Catalog, connector: &Connector, is_starting: bool
     ConnectorStatus::new(state, error, dead_letters::map_name(name))
 }
 
-/// The consequence of a creation, or of a change of the spec.
+/// Tells the user the consequence of creating a connector, or of changing its spec.
 pub(super) fn consequence(before: Option<&Connector>, after: &Connector) -> String {
     match (before.map(|before| &before.state), &after.state) {
         (None, _) => {
@@ -146,24 +157,28 @@ pub(super) fn consequence(before: Option<&Connector>, after: &Connector) -> Stri
 /// Checks the connectors that use a map, after a change of that map.
 pub(super) fn check_map(catalog: &Catalog, map: &Map) -> Result<()> {
     let owner = catalog.stored.connectors.iter().find(|connector| connector.dead_letters == map.id);
-    if let Some(owner) = owner.filter(|_| !dead_letters::has_shape(map)) {
+    if let Some(owner) = owner
+        && !dead_letters::has_shape(map)
+    {
         return Err(Error::conflict(format!("it holds the dead letters of the connector `{}`", owner.name))
             .hint("only its `ttl` and `max_idle` can change"));
     }
     check_all(catalog, &|connector, _| connector.map == map.id)
 }
 
-/// Checks the connectors that `selects` accepts, given each with the name of its connection.
+/// Checks the connectors that `selects` accepts. It is called with each connector and the name of its
+/// connection.
 pub(super) fn check_all(catalog: &Catalog, selects: &dyn Fn(&Connector, &str) -> bool) -> Result<()> {
-    for (name, entry) in
-        catalog.sources().iter().filter(|(_, one)| selects(&one.connector, &one.spec.connection))
-    {
-        source::check(catalog, &entry.spec).map_err(|error| error.within(format_args!("source `{name}`")))?;
+    for (name, entry) in catalog.sources() {
+        if selects(&entry.connector, &entry.spec.connection) {
+            source::check(catalog, &entry.spec)
+                .map_err(|error| error.within(format_args!("source `{name}`")))?;
+        }
     }
-    for (name, entry) in
-        catalog.sinks().iter().filter(|(_, one)| selects(&one.connector, &one.spec.connection))
-    {
-        sink::check(catalog, entry).map_err(|error| error.within(format_args!("sink `{name}`")))?;
+    for (name, entry) in catalog.sinks() {
+        if selects(&entry.connector, &entry.spec.connection) {
+            sink::check(catalog, entry).map_err(|error| error.within(format_args!("sink `{name}`")))?;
+        }
     }
     Ok(())
 }

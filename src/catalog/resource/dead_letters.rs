@@ -1,4 +1,7 @@
-//! The map `NAME-dead` of a connector, whose rows are dead letters.
+//! The map `NAME-dead` of a source or sink, which is created and deleted with its connector.
+//!
+//! Its rows are *dead letters*: the records that the connector has given up, each with its error. It is an
+//! ordinary map with a fixed schema, so users can query it like any other.
 
 use embergrid_api::resource::{
     Spec,
@@ -26,6 +29,7 @@ pub(super) fn check_connector_name(name: &str) -> Result<()> {
         .hint(format!("the map of its dead letters is named `NAME{SUFFIX}`")))
 }
 
+/// The definition of every map of dead letters.
 fn spec() -> MapSpec {
     let column = |name: &str, kind, nullable| ColumnSpec {
         name: name.to_owned(),
@@ -56,18 +60,19 @@ pub(super) fn has_shape(map: &Map) -> bool {
     let wanted = spec();
     let has_columns = found.columns.len() == wanted.columns.len()
         && wanted.columns.iter().all(|column| found.columns.contains(column));
-    let rest = |spec: MapSpec| MapSpec { columns: Vec::new(), ttl: None, max_idle: None, ..spec };
-    has_columns && rest(found) == rest(wanted)
+    let other_settings = |spec: MapSpec| MapSpec { columns: Vec::new(), ttl: None, max_idle: None, ..spec };
+    has_columns && other_settings(found) == other_settings(wanted)
 }
 
-/// Creates the map of a new connector, or adopts one of the right shape, as the output of `embergrid get`
-/// declares it.
+/// Creates the map of a new connector, or adopts an existing one of the right shape. The map exists already
+/// if the user applies the output of `embergrid get`, which declares it.
 pub(super) fn create(catalog: &mut Catalog, connector: &str) -> Result<MapId> {
     let name = map_name(connector);
     if catalog.map(&name).is_err() {
         maps::apply(catalog, spec().check(&name)?)?;
         catalog.resource_versions.record(MapSpec::KIND, &name, catalog.version);
     }
+
     let map = catalog.map(&name)?;
     if !has_shape(map) {
         return Err(Error::conflict(format!(
@@ -87,6 +92,7 @@ pub(super) fn delete(catalog: &mut Catalog, connector: &Connector) -> Result<()>
         return Err(Error::conflict(format!("a {kind} uses the map of its dead letters, `{name}`"))
             .hint(format!("delete that {kind} first: `embergrid get {kind}` lists them")));
     }
+
     catalog.resource_versions.remove(MapSpec::KIND, &name);
     maps::drop(catalog, &name)
 }

@@ -7,7 +7,7 @@ use crate::model::manifest::Manifest;
 
 const PAGE: &str = include_str!("../../docs/reference/files.md");
 
-/// The examples that begin with this comment.
+/// The TOML examples of the page whose first line is a comment that begins with `of`, such as `# schema`.
 fn examples(of: &str) -> Vec<&'static str> {
     PAGE.split("```")
         .filter_map(|block| block.strip_prefix("toml\n"))
@@ -15,13 +15,15 @@ fn examples(of: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// The valid keys of each table of an example, taken from the error for an unknown key.
+/// The valid keys of each table of an example. An unknown key is inserted into one table at a time, and the
+/// hint of the resulting error lists the valid ones.
 fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
     const UNKNOWN: &str = "zzzz = 0";
     let tables = text.match_indices("{ ").map(|(at, _)| (at + 2, format!("{UNKNOWN}, ")));
     let headers = text
         .match_indices("\n[")
         .map(|(at, _)| (at + 1 + text[at + 1..].find('\n').unwrap(), format!("\n{UNKNOWN}")));
+
     let mut keys = Vec::new();
     for (at, unknown) in tables.chain(headers).chain([(0, format!("{UNKNOWN}\n"))]) {
         let Err(error) = read(&format!("{}{unknown}{}", &text[..at], &text[at..])) else { continue };
@@ -40,6 +42,7 @@ fn reference_of_files() {
     let schema = |text: &str| MapSpec::parse_file("", text).map(drop);
     let manifest = |text: &str| Manifest::parse("", text).map(drop);
     let binding = |text: &str| BindingFile::parse("", text).map(drop);
+
     for (of, read) in
         [("schema", schema as fn(&str) -> Result<()>), ("manifest", manifest), ("binding", binding)]
     {
@@ -47,6 +50,7 @@ fn reference_of_files() {
         for text in &examples {
             read(text).unwrap_or_else(|error| panic!("the example of a {of}: {error}"));
         }
+
         let keys: Vec<_> = examples.iter().flat_map(|text| keys(text, read)).collect();
         let text = examples.concat();
         assert!(keys.len() > 5, "{of}: {keys:?}");

@@ -1,4 +1,13 @@
-//! The trait that a kind of resource implements, and its object-safe form.
+//! The trait that a kind of resource (map, model, binding, user and so on) implements, and its object-safe
+//! form.
+//!
+//! [`Kind`] is implemented for the spec of each kind, and has associated types. The rest of the system
+//! handles all kinds alike, so it uses [`ResourceKind`], in which specs are JSON. [`erase`] turns the first
+//! into the second.
+//!
+//! A resource that a user applies passes these steps: `validate` checks the spec alone, the methods named
+//! `to_*` tell which grants the user needs, `apply` stores it, `finish` checks it against the other
+//! resources, and `changes` explains the result to the user.
 
 use std::{marker::PhantomData, sync::Arc};
 
@@ -29,6 +38,7 @@ pub(super) trait Kind: Spec + 'static {
     /// The names of all resources, sorted.
     fn names(catalog: &Catalog) -> Vec<&str>;
 
+    /// The stored resource of this name.
     fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Self::Entry>>;
 
     /// The spec that leaves the entry unchanged when it is applied. Spec and status hold no secret.
@@ -39,6 +49,7 @@ pub(super) trait Kind: Spec + 'static {
         before == after
     }
 
+    /// The state of the resource that users see beside its spec.
     fn status(catalog: &Catalog, entry: &Self::Entry, now: Timestamp) -> Self::Status;
 
     /// The kind and name of each resource that the entry refers to. These cannot be deleted.
@@ -52,8 +63,8 @@ pub(super) trait Kind: Spec + 'static {
         Vec::new()
     }
 
-    /// The name of another resource of its own kind that a spec creates. The specs of the same set that name
-    /// it are applied later.
+    /// The name of another resource of its own kind that a spec creates, as a map creates its latest map. The
+    /// specs of the same set that name it are applied later.
     fn companion(_checked: &Self::Checked) -> Option<&str> {
         None
     }
@@ -95,7 +106,8 @@ pub(super) trait Kind: Spec + 'static {
         None
     }
 
-    /// Creates or changes a resource. It never drops data. After an error the catalog is discarded.
+    /// Creates or changes a resource. It never drops data. It need not undo anything after an error, because
+    /// it works on a copy of the catalog, which is then discarded.
     fn apply(
         catalog: &mut Catalog,
         checked: Self::Checked,
@@ -161,13 +173,14 @@ impl KindInfo {
         }
     }
 
-    /// ` with all its rows`, or nothing.
+    /// The end of a sentence about a deletion, such as ` with all its rows`. It is empty if the kind owns no
+    /// data.
     pub fn with_owned(&self) -> String {
         self.owns.map(|owned| format!(" with {owned}")).unwrap_or_default()
     }
 }
 
-/// An action that a request needs a grant for.
+/// An action that a request needs a grant for. The variant says whether a refusal may name its subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
     /// The request names the subject of the action.
@@ -240,10 +253,11 @@ pub trait ResourceKind: Sync {
     /// Reads and validates a spec.
     fn read(&self, declaration: &Declaration<'_>) -> Result<Definition>;
 
-    /// One step of a [`ChangeSet`].
+    /// Creates or changes one resource of a [`ChangeSet`].
     fn apply(&self, catalog: &mut Catalog, definition: &Definition, set: &ChangeSet) -> Result<()>;
 
-    /// Runs for each resource after all steps of a [`ChangeSet`], which has found the catalog `before`.
+    /// Runs for each resource once all of a [`ChangeSet`] is applied. `before` is the catalog without the
+    /// set.
     fn finish(&self, before: &Catalog, catalog: &mut Catalog, name: &str, set: &ChangeSet) -> Result<()>;
 
     /// Deletes a resource, or fails without a change.
@@ -276,10 +290,12 @@ pub trait ResourceKind: Sync {
     }
 }
 
+/// The object-safe form of a kind.
 pub(super) fn erase<K: Kind>() -> &'static dyn ResourceKind {
     &Erased::<K>(PhantomData)
 }
 
+/// Implements [`ResourceKind`] by calling the functions of `K`.
 struct Erased<K>(PhantomData<fn() -> K>);
 
 impl<K: Kind> ResourceKind for Erased<K> {
@@ -339,13 +355,22 @@ impl<K: Kind> ResourceKind for Erased<K> {
     ) -> Result<()> {
         let checked = definition.checked::<K>()?;
         let entry = K::entry(catalog, &definition.name).map(Arc::as_ref);
-        K::to_refer(catalog, &checked, entry).into_iter().map(Need::Direct).try_for_each(check)?;
+
+        for action in K::to_refer(catalog, &checked, entry) {
+            check(Need::Direct(action))?;
+        }
         check(K::to_change(&definition.name, entry))?;
-        // The diff shows the present expressions, and the outcome `unchanged` would confirm a guess.
+
+        // Replacing a spec with expressions takes the grant to see them. The diff shows the present ones, and
+        // the outcome `unchanged` would confirm a guess.
         if let Some(map) = entry.and_then(|entry| K::withhold(&definition.name, &mut K::spec(entry))) {
             check(Need::Indirect(Action::Read(&map)))?;
         }
-        K::to_affect(catalog, &checked, entry).into_iter().try_for_each(check)
+
+        for need in K::to_affect(catalog, &checked, entry) {
+            check(need)?;
+        }
+        Ok(())
     }
 
     fn prerequisites(&self, definition: &Definition) -> Result<Vec<String>> {

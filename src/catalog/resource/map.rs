@@ -1,4 +1,11 @@
-//! The kind `map`.
+//! The resource kind `map`.
+//!
+//! [`maps`] makes the changes. This file converts a stored map into its spec and status, starts the backfill
+//! of added features, and states the grants that a definition needs.
+//!
+//! A definition can move data between maps, so the grant on the map itself is not always enough. A *lookup*
+//! copies columns from another map's rows. `[rolling.latest]` creates a *latest map*, with the newest event
+//! of each entity. And a new column lets the map's connectors exchange another field with their `neighbours`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -6,7 +13,7 @@ use embergrid_api::resource::{
     Spec, SpecError,
     map::{MapSpec, MapStatus},
 };
-use embergrid_base::row::{ORIGIN_PREFIX, enrichment::Lookup, schema_file::MapFile};
+use embergrid_base::row::{ORIGIN_PREFIX, schema_file::MapFile};
 use embergrid_types::{Result, Timestamp};
 
 use super::{
@@ -28,7 +35,10 @@ impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
         ..KindInfo::new(
-            "Get: any grant on the map; its expressions need `read`. Delete: `admin`. Apply: that, and `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and `admin` on the map that it names.",
+            "Get: any grant on the map; its expressions need `read`. Delete: `admin`. Apply: that, and \
+             `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also \
+             `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and \
+             `admin` on the map that it names.",
         )
     };
 
@@ -89,7 +99,8 @@ impl Kind for MapSpec {
     }
 
     fn withhold(name: &str, spec: &mut Self) -> Option<String> {
-        spec.withhold_expressions().then(|| name.to_owned())
+        let had_expressions = spec.withhold_expressions();
+        had_expressions.then(|| name.to_owned())
     }
 
     fn to_see<'a>(name: &'a str, _: Option<&'a Map>) -> Need<'a> {
@@ -100,23 +111,40 @@ impl Kind for MapSpec {
         Need::Direct(Action::Define(name))
     }
 
-    /// A lookup copies columns to every reader of the map. `admin` comes first, or a refusal would reveal
-    /// which lookups the map has. `[rolling.latest]` copies columns to every reader of another map.
     fn to_refer<'a>(_: &Catalog, file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
-        let is_new = |lookup: &&Lookup| !map.is_some_and(|map| map.enrichment.has_lookup(lookup));
-        let reads = file.enrichment.lookups().filter(is_new).map(|lookup| Action::Read(&lookup.map));
-        let own = MapSpec::of(file).withhold_expressions().then_some(Action::Read(&file.map));
-        let copies = changed_latest(file, map).map(|name| [Action::Read(&file.map), Action::Define(name)]);
-        let copies = copies.into_iter().flatten();
-        std::iter::once(Action::Define(&file.map)).chain(own).chain(reads).chain(copies).collect()
+        // The grant `admin` comes first, or a refusal would reveal which lookups the map has.
+        let mut actions = vec![Action::Define(&file.map)];
+
+        let has_expressions = MapSpec::of(file).withhold_expressions();
+        if has_expressions {
+            actions.push(Action::Read(&file.map));
+        }
+
+        // A lookup copies columns of another map to every reader of this one.
+        for lookup in file.enrichment.lookups() {
+            let is_known = map.is_some_and(|map| map.enrichment.has_lookup(lookup));
+            if !is_known {
+                actions.push(Action::Read(&lookup.map));
+            }
+        }
+
+        // `[rolling.latest]` copies columns of this map to every reader of another one.
+        if let Some(latest) = changed_latest(file, map) {
+            actions.extend([Action::Read(&file.map), Action::Define(latest)]);
+        }
+        actions
     }
 
+    /// A new column, in the map or in its latest map, needs the grants for the neighbours of that map's
+    /// connectors.
     fn to_affect<'a>(catalog: &'a Catalog, file: &MapFile, map: Option<&Map>) -> Vec<Need<'a>> {
         let neighbours = map.map(|map| neighbours::of_map(catalog, map)).unwrap_or_default();
-        let mut needs = match neighbours.is_empty() || keeps_columns(catalog, file) {
-            true => Vec::new(),
-            false => neighbours::needs(neighbours),
+        let mut needs = if neighbours.is_empty() || keeps_columns(catalog, file) {
+            Vec::new()
+        } else {
+            neighbours::needs(neighbours)
         };
+
         if let Some(latest) = changed_latest(file, map).and_then(|name| catalog.map(name).ok()) {
             needs.extend(neighbours::needs(neighbours::of_map(catalog, latest)));
         }
@@ -125,7 +153,11 @@ impl Kind for MapSpec {
 
     fn audit_detail(file: &MapFile) -> Option<String> {
         let maps: BTreeSet<&str> = Self::prerequisites(file).into_iter().collect();
-        (!maps.is_empty()).then(|| format!("looks up {}", Vec::from_iter(maps).join(", ")))
+        if maps.is_empty() {
+            return None;
+        }
+        let maps: Vec<&str> = maps.into_iter().collect();
+        Some(format!("looks up {}", maps.join(", ")))
     }
 
     fn apply(
@@ -136,22 +168,29 @@ impl Kind for MapSpec {
     ) -> Result<()> {
         let before = Self::entry(catalog, name).cloned();
         maps::apply(catalog, file)?;
+
+        // The backfill starts in the same command, so that no failure can leave added features without one.
         let added = catalog.map(name)?.features_added(before.as_deref());
-        match set.backfills.get(name).filter(|_| !added.is_empty()) {
-            Some(rows) => {
-                let new = NewJob::new(name, JobTask::Backfill { features: added, recompute: false }, set.at);
-                job_start::start(catalog, NewJob { rows: *rows, by: set.by, ..new }).map(drop)
-            }
-            None => Ok(()),
+        if let Some(rows) = set.backfills.get(name)
+            && !added.is_empty()
+        {
+            let new = NewJob::new(name, JobTask::Backfill { features: added, recompute: false }, set.at);
+            job_start::start(catalog, NewJob { rows: *rows, by: set.by, ..new })?;
         }
+        Ok(())
     }
 
-    /// Last, so that one set can retire a lookup, and make a label of the column that it has copied.
+    /// These checks come last, so that one set can retire a lookup and make a label of the column that it has
+    /// copied.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         maps::check(catalog, name)?;
+
         let map = catalog.map(name)?;
         connector::check_map(catalog, map)?;
-        map.latest().map_or(Ok(()), |latest| connector::check_map(catalog, catalog.map(&latest.map)?))
+        if let Some(latest) = map.latest() {
+            connector::check_map(catalog, catalog.map(&latest.map)?)?;
+        }
+        Ok(())
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
@@ -164,7 +203,9 @@ impl Kind for MapSpec {
             Some(before) if before.id == after.id => alterations::describe(before, after),
             Some(_) => vec!["it was deleted with all its rows, and created again".to_owned()],
         };
-        changes.extend(latest::describe(before, after));
+        if let Some(change) = latest::describe(before, after) {
+            changes.push(change);
+        }
         changes
     }
 }
@@ -178,10 +219,13 @@ impl Command {
 
 /// The name of the latest map that a file creates or changes.
 fn changed_latest<'a>(file: &'a MapFile, map: Option<&Map>) -> Option<&'a str> {
-    file.latest().filter(|asked| map.and_then(Map::latest) != Some(*asked)).map(|asked| asked.map.as_str())
+    let requested = file.latest()?;
+    let is_changed = map.and_then(Map::latest) != Some(requested);
+    is_changed.then_some(requested.map.as_str())
 }
 
-/// Whether a file certainly adds no column to its map. Derived columns are known only once it is applied.
+/// Whether a file certainly adds no column to its map. Derived columns are known only once the file is
+/// applied, so this tries it on a copy of the catalog.
 fn keeps_columns(catalog: &Catalog, file: &MapFile) -> bool {
     let count = |catalog: &Catalog| Some(catalog.map(&file.map).ok()?.schema()?.columns().len());
     let mut after = catalog.clone();

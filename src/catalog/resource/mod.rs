@@ -1,5 +1,9 @@
 //! The registry of resource kinds, and the catalog's storage for them.
 //!
+//! A *resource* is an object that users define, such as a map or a binding. As in Kubernetes, it has a kind,
+//! a name, a *spec* (what the user has declared) and a *status* (what the cluster reports). Users apply
+//! resources in files, each of which becomes an atomic [`ChangeSet`](change_set::ChangeSet).
+//!
 //! A kind implements [`Kind`](kind::Kind) for its spec. Everything else (the catalog's commands, access
 //! checks, the audit log, the protocols, the reference) reaches it as a [`ResourceKind`] from [`kinds`], and
 //! has no code for any one kind.
@@ -86,7 +90,8 @@ pub(crate) fn syntaxes() -> Vec<resource::Syntax> {
     kinds().iter().map(|kind| kind.syntax()).collect()
 }
 
-/// The stored resources of all kinds that concern data. A backup has this struct whole.
+/// The stored resources of all kinds that concern data rather than access. A backup contains all of this
+/// struct.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub(super) maps: BTreeMap<MapId, Arc<Map>>,
@@ -94,7 +99,7 @@ pub(super) struct Stored {
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
     pub(super) revision_logs: Arc<RevisionLogs>,
-    /// By the name of the binding.
+    /// The reference counts of outcomes, rules and labels for detecting drift, by the name of the binding.
     pub(super) reference_shares: BTreeMap<String, Arc<ShareCounts>>,
     pub(super) connectors: Connectors,
     pub(super) processors: Processors,
@@ -114,7 +119,7 @@ pub fn kind_named(name: &str) -> Result<&'static dyn ResourceKind> {
     })
 }
 
-/// A stable topological sort.
+/// Sorts the kinds so that each follows those that it depends on. The sort is stable.
 fn in_dependency_order(mut waiting: Vec<&'static dyn ResourceKind>) -> Vec<&'static dyn ResourceKind> {
     let mut sorted: Vec<&'static dyn ResourceKind> = Vec::new();
     while !waiting.is_empty() {

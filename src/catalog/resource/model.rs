@@ -1,4 +1,8 @@
-//! The kind `model`.
+//! The resource kind `model`.
+//!
+//! The spec of a model has only its *aliases*, the movable names for its versions, such as `champion`.
+//! Versions are added by a deploy, which is a command of its own, and appear in the status. [`models`] makes
+//! the changes.
 
 use std::sync::Arc;
 
@@ -67,8 +71,9 @@ impl Kind for ModelSpec {
         models::set_aliases(catalog, &definition.name, &spec.aliases)
     }
 
-    /// Bindings follow their aliases last. One that changes in the same set must not count as having run the
-    /// new version under its old spec, or it would lose its id, and rows their scores.
+    /// Bindings follow their aliases only after the whole set is applied. Otherwise a binding that changes in
+    /// the same set would count as having run the new version under its old spec. It would then lose its id,
+    /// and rows would lose their scores.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         models::follow_aliases(catalog, name)
     }
@@ -78,9 +83,11 @@ impl Kind for ModelSpec {
     }
 
     fn leftovers(catalog: &Catalog, model: &Model) -> Vec<String> {
-        Vec::from_iter(
-            model.versions.values().find_map(|one| catalog.model_removal_warning(&one.name, one.version)),
-        )
+        let mut versions = model.versions.values();
+        match versions.find_map(|version| catalog.model_removal_warning(&version.name, version.version)) {
+            Some(warning) => vec![warning],
+            None => Vec::new(),
+        }
     }
 
     fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
@@ -100,6 +107,7 @@ impl Command {
     }
 }
 
+/// The status of one version, as far as the catalog knows it.
 fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
     let input = |input: &InputSignature| InputStatus {
         name: input.name.clone(),
@@ -118,6 +126,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         standard_name: output.standard_name(&version.outputs).map(str::to_owned),
         classes: output.classes(),
     };
+
     let origin = model.origins.get(&version.version);
     VersionStatus {
         version: version.version,

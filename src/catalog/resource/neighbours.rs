@@ -1,8 +1,13 @@
-//! The grants of a connector for the maps of its neighbours: the other connectors on its topic, table or
-//! files.
+//! The grants that a connector needs for the maps of its *neighbours*: the other connectors on its topic,
+//! table or files.
 //!
-//! Through a neighbour, a connector would change or read a map without a grant for it. Unlike
-//! [`conflicts`](super::conflicts), which refuses every user, these checks assume an overlap when in doubt.
+//! Through a neighbour, a connector could change or read a map without a grant for it. For example, a source
+//! that reads the topic of a sink gets the rows of that sink's map. The user who defines the source must
+//! therefore be allowed to read that map. The users who have created or changed a connector are its
+//! *authors*, and they need these grants for neighbours that appear later too.
+//!
+//! Unlike [`conflicts`](super::conflicts), which refuses every user, these checks assume an overlap when in
+//! doubt.
 
 use std::{cell::LazyCell, path::Path};
 
@@ -39,31 +44,44 @@ pub(super) fn of_source<'a>(catalog: &'a Catalog, source: &SourceSpec) -> Vec<Ne
     sinks.map(|(name, sink)| (name.as_str(), Action::Read(&sink.spec.map))).collect()
 }
 
-/// A new column lets the sources of a map read another field of their neighbours, and its sinks write
-/// another.
+/// The neighbours of all connectors of a map. They matter when the map gains a column, which lets its sources
+/// read another field from their neighbours, and its sinks write another.
 pub(super) fn of_map<'a>(catalog: &'a Catalog, map: &Map) -> Vec<Neighbour<'a>> {
     let connectors = catalog.stored.connectors.iter().filter(|connector| connector.map == map.id);
     connectors.flat_map(|connector| of_connector(catalog, &connector.name)).collect()
 }
 
+/// The neighbours of the source or sink of this name. There are none if it does not exist.
 fn of_connector<'a>(catalog: &'a Catalog, name: &str) -> Vec<Neighbour<'a>> {
-    let source = catalog.sources().get(name).map(|source| of_source(catalog, &source.spec));
-    source.or_else(|| catalog.sinks().get(name).map(|sink| of_sink(catalog, &sink.spec))).unwrap_or_default()
+    if let Some(source) = catalog.sources().get(name) {
+        of_source(catalog, &source.spec)
+    } else if let Some(sink) = catalog.sinks().get(name) {
+        of_sink(catalog, &sink.spec)
+    } else {
+        Vec::new()
+    }
 }
 
+/// The grants for these neighbours.
 pub(super) fn needs(neighbours: Vec<Neighbour<'_>>) -> Vec<Need<'_>> {
     neighbours.into_iter().map(|(_, action)| Need::Neighbour(action)).collect()
 }
 
 impl Catalog {
-    /// The grants that an action on a connector needs for its neighbours. A retry or a reset into the past
-    /// reads or writes rows again, and whoever starts a connector without authors becomes its author.
+    /// The grants that an action on a connector needs for its neighbours.
+    ///
+    /// A retry or a reset into the past needs them because it reads or writes rows again. So does starting a
+    /// connector without authors, because the user becomes its author.
     pub fn neighbour_grants(&self, name: &str, action: ConnectorAction) -> Vec<Need<'_>> {
-        match action {
-            ConnectorAction::Reset { to, .. } if to != Start::Latest => needs(of_connector(self, name)),
-            ConnectorAction::Retry { .. } => needs(of_connector(self, name)),
-            _ if self.is_adopted_by(name, action) => needs(of_connector(self, name)),
-            _ => Vec::new(),
+        let repeats_rows = match action {
+            ConnectorAction::Reset { to, .. } => to != Start::Latest,
+            ConnectorAction::Retry { .. } => true,
+            _ => false,
+        };
+        if repeats_rows || self.is_adopted_by(name, action) {
+            needs(of_connector(self, name))
+        } else {
+            Vec::new()
         }
     }
 
@@ -82,19 +100,30 @@ impl Catalog {
 }
 
 /// Refuses a change that gives an existing connector a neighbour for which one of its authors lacks the
-/// grant. Otherwise a user could place a connector in advance.
+/// grant. Otherwise a user could place a source on a topic in advance, and wait for a sink to write there.
 pub(super) fn check_authors(before: &Catalog, after: &Catalog) -> Result<()> {
-    // A change of a connection changes its connectors too.
+    // Comparing the connectors is enough, because a change of a connection changes its connectors too.
     if before.stored.connectors.iter().eq(after.stored.connectors.iter()) {
         return Ok(());
     }
-    before.stored.connectors.iter().try_for_each(|connector| check_authors_of(connector, before, after))
+
+    for connector in before.stored.connectors.iter() {
+        check_authors_of(connector, before, after)?;
+    }
+    Ok(())
 }
 
+/// Checks the authors of one connector against the neighbours that it has `after` the change and had not
+/// `before`.
 fn check_authors_of(Connector { id, name, .. }: &Connector, before: &Catalog, after: &Catalog) -> Result<()> {
-    let authors = after.connector_authors.iter().filter(|(_, connector)| connector == id);
-    let authors = Vec::from_iter(authors.filter_map(|(author, _)| after.user_by_id(*author)));
+    let authors: Vec<_> = after
+        .connector_authors
+        .iter()
+        .filter(|(_, connector)| connector == id)
+        .filter_map(|(author, _)| after.user_by_id(*author))
+        .collect();
     let known = LazyCell::new(|| of_connector(before, name));
+
     for neighbour @ (other, action) in of_connector(after, name) {
         if let Some(author) = authors.iter().find(|author| !author.may(action))
             && !known.contains(&neighbour)
@@ -113,23 +142,28 @@ fn check_authors_of(Connector { id, name, .. }: &Connector, before: &Catalog, af
     Ok(())
 }
 
+/// Whether `source` may be reading what `sink` writes.
 fn may_read(catalog: &Catalog, source: &SourceSpec, sink: &SinkSpec) -> bool {
-    target_in(catalog, sink, &source.connection).is_some_and(|target| match (&source.path, &source.table) {
+    let Some(target) = target_in(catalog, sink, &source.connection) else { return false };
+    match (&source.path, &source.table) {
         (Some(pattern), _) => may_match_files_like(pattern, &target),
         (_, Some(table)) => may_be_one_table(table, sink.location()),
         _ => target == source.location(),
-    })
+    }
 }
 
+/// Whether `sink` may be writing into the topic, table or directory of `other`.
 fn may_write_into(catalog: &Catalog, sink: &SinkSpec, other: &SinkSpec) -> bool {
-    target_in(catalog, sink, &other.connection).is_some_and(|target| match (&other.path, &other.table) {
+    let Some(target) = target_in(catalog, sink, &other.connection) else { return false };
+    match (&other.path, &other.table) {
         (Some(_), _) => Path::new(&target).starts_with(other.directory()),
         (_, Some(table)) => may_be_one_table(table, sink.location()),
         _ => target == other.location(),
-    })
+    }
 }
 
-/// A name without a schema may be in any schema of the role's search path.
+/// Whether two names may mean the same PostgreSQL table, as `orders` and `sales.orders` may. A name without a
+/// schema may be in any schema of the role's search path.
 fn may_be_one_table(one: &str, other: &str) -> bool {
     let is_qualified_form = |long: &str, short| long.split_once('.').is_some_and(|(_, name)| name == short);
     one == other || is_qualified_form(one, other) || is_qualified_form(other, one)
@@ -138,8 +172,16 @@ fn may_be_one_table(one: &str, other: &str) -> bool {
 /// Whether a pattern may match a Parquet file of any number in the directory of `file`.
 fn may_match_files_like(pattern: &str, file: &str) -> bool {
     const EXTENSION: &str = ".parquet";
-    let canonical = Vec::from_iter(pattern.split('/').filter(|name| !name.is_empty())).join("/");
+    let components: Vec<&str> = pattern.split('/').filter(|name| !name.is_empty()).collect();
+    let canonical = components.join("/");
+
+    // The literal text after the last wildcard must fit the extension: `*.csv` matches no Parquet file, while
+    // `*` and `*.parquet` may.
     let ending = canonical.rsplit(['*', '?', ']', '/']).next().unwrap_or_default();
-    (EXTENSION.ends_with(ending) || ending.ends_with(EXTENSION))
-        && Pattern::new(&canonical).and_then(|pattern| pattern.siblings()).is_ok_and(|all| all.matches(file))
+    if !EXTENSION.ends_with(ending) && !ending.ends_with(EXTENSION) {
+        return false;
+    }
+
+    let siblings = Pattern::new(&canonical).and_then(|pattern| pattern.siblings());
+    siblings.is_ok_and(|siblings| siblings.matches(file))
 }

@@ -1,4 +1,7 @@
-//! The kind `processor`.
+//! The resource kind `processor`: a WebAssembly module that reads and changes one row on its primary.
+//!
+//! As with a model, the spec has only the aliases of versions. Versions are added by a deploy, which is a
+//! command of its own, and appear in the status. [`processors`] makes the changes.
 
 use std::sync::Arc;
 
@@ -46,10 +49,10 @@ impl Kind for ProcessorSpec {
     }
 
     fn status(_: &Catalog, processor: &Processor, _: Timestamp) -> ProcessorStatus {
-        let status = |one: &Arc<ProcessorVersion>| ModuleStatus {
-            version: one.version,
-            digest: one.module.digest.to_string(),
-            bytes: one.module.bytes,
+        let status = |version: &Arc<ProcessorVersion>| ModuleStatus {
+            version: version.version,
+            digest: version.module.digest.to_string(),
+            bytes: version.module.bytes,
         };
         ProcessorStatus { versions: processor.versions.values().map(status).collect() }
     }

@@ -1,4 +1,5 @@
-//! The kind `provider`.
+//! The resource kind `provider`: an OpenID Connect issuer whose tokens the cluster accepts, with the grants
+//! of each of its groups. [`providers`] makes the changes.
 
 use std::sync::Arc;
 
@@ -51,7 +52,7 @@ impl Kind for ProviderSpec {
     }
 
     fn status(_: &Catalog, provider: &Provider, _: Timestamp) -> ProviderStatus {
-        let mut users = Vec::from_iter(provider.users().map(|user| user.name.clone()));
+        let mut users: Vec<String> = provider.users().map(|user| user.name.clone()).collect();
         cold_sort_by_key(&mut users, String::clone);
         ProviderStatus { users, ..ProviderStatus::default() }
     }
@@ -65,8 +66,9 @@ impl Kind for ProviderSpec {
     }
 
     fn audit_detail(spec: &Self) -> Option<String> {
-        let groups = spec.groups.iter().map(|(group, grants)| format!("; {group} has {}", listed(grants)));
-        Some(spec.issuer.clone() + &String::from_iter(groups))
+        let groups: String =
+            spec.groups.iter().map(|(group, grants)| format!("; {group} has {}", listed(grants))).collect();
+        Some(spec.issuer.clone() + &groups)
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
@@ -82,10 +84,12 @@ impl Kind for ProviderSpec {
     }
 
     fn changes(before: Option<&Provider>, after: &Provider) -> Vec<String> {
-        let change = before.map(|before| match before.spec.issuer == after.spec.issuer {
-            true => "the tokens of its users are checked again, and their open streams end",
-            false => "the users of the former issuer are removed, and their jobs are paused",
-        });
-        Vec::from_iter(change.map(str::to_owned))
+        let Some(before) = before else { return Vec::new() };
+        let change = if before.spec.issuer == after.spec.issuer {
+            "the tokens of its users are checked again, and their open streams end"
+        } else {
+            "the users of the former issuer are removed, and their jobs are paused"
+        };
+        vec![change.to_owned()]
     }
 }

@@ -1,4 +1,5 @@
-//! The reference page of resources, generated from the registry and the JSON Schemas of its kinds.
+//! Generates the reference page of resources from the registry and the JSON Schemas of its kinds, and tests
+//! that `docs/reference/resources.md` matches it.
 
 use std::{collections::VecDeque, fmt::Write as _};
 
@@ -11,16 +12,19 @@ use super::kinds;
 const HEAD: &str = "\
 # Resources
 
-A file holds any number of resources, each as a table `[KIND.NAME]` with the keys of its spec. `embergrid apply` creates or changes them, and
+A file holds any number of resources, each as a table `[KIND.NAME]` with the keys of its spec. \
+`embergrid apply` creates or changes them, and
 `embergrid get` prints them with their status. The kinds are listed in the order in which they are applied.
 ";
 
+/// The Markdown that is being written, with the schemas that a `$ref` may name.
 struct Page<'a> {
     text: String,
     definitions: &'a Map<String, Value>,
 }
 
 impl<'a> Page<'a> {
+    /// Follows the `$ref` of a schema, if it has one.
     fn resolve(&self, schema: &'a Value) -> &'a Value {
         let name = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
         name.map_or(schema, |name| &self.definitions[name])
@@ -80,6 +84,7 @@ impl<'a> Page<'a> {
                 if field["const"].is_string() {
                     continue;
                 }
+
                 let is_required =
                     object["required"].as_array().is_some_and(|keys| keys.iter().any(|one| one == key));
                 let default = match &field["default"] {
@@ -90,6 +95,7 @@ impl<'a> Page<'a> {
                 let kind = self.type_name(field);
                 let meaning = self.meaning(field);
                 writeln!(self.text, "| `{prefix}{key}` | {kind} | {default} | {meaning} |").unwrap();
+
                 for one in self.alternatives(field) {
                     let nested = [(".", one), ("[].", self.resolve(&one["items"]))].into_iter();
                     let nested = nested.filter(|(_, nested)| nested["properties"].is_object());
@@ -109,6 +115,7 @@ fn reference_of_resources() {
     let mut generator = SchemaGenerator::default();
     let schemas: Vec<_> = kinds().iter().map(|kind| (kind, kind.schemas(&mut generator))).collect();
     let mut page = Page { text: HEAD.to_owned(), definitions: generator.definitions() };
+
     for (kind, (spec, status)) in &schemas {
         let about = description(page.resolve(spec.as_value()));
         let info = kind.info();
@@ -116,5 +123,6 @@ fn reference_of_resources() {
         page.spec(spec.as_value());
         page.table("status", status.as_value());
     }
+
     expect_file!["../../docs/reference/resources.md"].assert_eq(&page.text);
 }

@@ -1,4 +1,7 @@
 //! Resource versions, for optimistic concurrency control as in Kubernetes.
+//!
+//! A change set carries the versions of the resources that it was previewed against, and has no effect if one
+//! of them has changed since.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +19,8 @@ impl ResourceVersions {
         self.0.get(&key(kind, name)).copied().unwrap_or_default()
     }
 
-    /// Records a change by the command that is being applied to the catalog of version `current`.
+    /// Records a change by the command that is being applied to the catalog of version `current`. The
+    /// resource gets the version that the catalog will have after that command.
     pub(crate) fn record(&mut self, kind: &str, name: &str, current: CatalogVersion) {
         Arc::make_mut(&mut self.0).insert(key(kind, name), CatalogVersion(current.0 + 1));
     }

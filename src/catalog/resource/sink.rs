@@ -1,4 +1,9 @@
-//! The kind `sink`.
+//! The resource kind `sink`: a connector that writes the changes of a map to a *target*, which is a topic, a
+//! table or a directory.
+//!
+//! A sink with `removals = "delete"` is called a *mirror*: it also removes from the target what the map
+//! loses, in a topic by a tombstone. That restricts its key and the settings that may change. The behaviour
+//! that sinks share with sources is in `connector`.
 
 use std::sync::Arc;
 
@@ -31,7 +36,10 @@ impl Kind for SinkSpec {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
         owns: Some("its position, its dead letters and the changes that it has not committed"),
         ..KindInfo::new(
-            "Get: any grant on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the sink, also `admin` on it. To create it or change `removals` or `key`, if a source reads its target or another sink writes there: also `admin` on the map of that one.",
+            "Get: any grant on its map; `where` needs `read`. Delete: `admin` on its map. Apply: that, \
+             `read` on its map, and `connect` on the connection; if the map `NAME-dead` exists before the \
+             sink, also `admin` on it. To create it or change `removals` or `key`, if a source reads its \
+             target or another sink writes there: also `admin` on the map of that one.",
         )
     };
 
@@ -68,7 +76,8 @@ impl Kind for SinkSpec {
     }
 
     fn withhold(_: &str, spec: &mut Self) -> Option<String> {
-        spec.withhold_expressions().then(|| spec.map.clone())
+        let had_expressions = spec.withhold_expressions();
+        had_expressions.then(|| spec.map.clone())
     }
 
     fn to_see<'a>(_: &'a str, sink: Option<&'a Sink>) -> Need<'a> {
@@ -85,16 +94,16 @@ impl Kind for SinkSpec {
         actions.into_iter().chain(checked.to_adopt(catalog, sink.is_none())).collect()
     }
 
-    /// The map and the target of a sink cannot change.
+    /// A new sink needs the grants for the other connectors on its target. The map and the target of an
+    /// existing sink cannot change, so it needs them again only for another `removals` or `key`.
     fn to_affect<'a>(catalog: &'a Catalog, checked: &Self::Checked, sink: Option<&Sink>) -> Vec<Need<'a>> {
-        match sink {
-            Some(sink)
-                if sink.spec.removals == checked.spec.removals && sink.spec.key == checked.spec.key =>
-            {
-                Vec::new()
-            }
-            _ => neighbours::needs(neighbours::of_sink(catalog, &checked.spec)),
+        if let Some(sink) = sink
+            && sink.spec.removals == checked.spec.removals
+            && sink.spec.key == checked.spec.key
+        {
+            return Vec::new();
         }
+        neighbours::needs(neighbours::of_sink(catalog, &checked.spec))
     }
 
     fn audit_detail(checked: &Self::Checked) -> Option<String> {
@@ -124,7 +133,10 @@ impl Kind for SinkSpec {
                 may_skip: false,
             },
         };
-        catalog.connector_authors.extend(set.by.map(|author| (author, sink.connector.id)));
+
+        if let Some(author) = set.by {
+            catalog.connector_authors.insert((author, sink.connector.id));
+        }
         catalog.stored.connectors.sinks.insert(name.clone(), Arc::new(sink));
         Ok(())
     }
@@ -134,15 +146,17 @@ impl Kind for SinkSpec {
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
-        connector::delete(catalog, |all| {
-            let sink = all.sinks.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
+        connector::delete(catalog, |connectors| {
+            let sink = connectors.sinks.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
             Ok(sink.connector.clone())
         })
     }
 
     fn changes(before: Option<&Sink>, after: &Sink) -> Vec<String> {
         let Sink { connector: this, spec, .. } = after;
+        // A sink that was deleted and created again has another id, and counts as new.
         let before = before.filter(|before| before.connector.id == this.id);
+
         let mut changes = Vec::new();
         if let Some(before) = before {
             if before.spec.condition != spec.condition {
@@ -168,6 +182,7 @@ impl Kind for SinkSpec {
 pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     let spec = &sink.spec;
     spec.check_against(catalog.connection(&spec.connection)?)?;
+
     let map = catalog.map(&spec.map)?;
     if let Some(condition) = &spec.condition {
         Predicate::parse(condition, &map.scope()).map_err(|error| error.within("`where`"))?;
@@ -175,18 +190,21 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     if let Some(key) = &spec.key {
         check_key(spec, key, map)?;
     }
+
     conflicts::check_sink(catalog, sink)
 }
 
+/// Checks the columns that identify a row in the target.
+///
 /// A mirror's key has only columns that never change in a row, or a removal would miss what was written under
 /// an earlier key.
 fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
     let own = map.key_name.as_deref().unwrap_or("__key");
     let is_mirror = spec.removals == Removals::Delete;
+
     for name in key.iter().filter(|name| *name != own) {
-        let Some(column) =
-            map.schema().and_then(|schema| schema.named(name)).filter(|column| !column.is_internal())
-        else {
+        let column = map.schema().and_then(|schema| schema.named(name));
+        let Some(column) = column.filter(|column| !column.is_internal()) else {
             return Err(Error::invalid(format!(
                 "`key` names `{}`, but the map `{}` has no such column",
                 name.escape_debug(),
@@ -201,6 +219,7 @@ fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
             .hint("list only the map's key and affinity; a table's unique index may have further columns"));
         }
     }
+
     if is_mirror && spec.topic.is_some() && !key.iter().any(|name| name == own) {
         return Err(Error::invalid("with this `key`, the tombstone of one row would remove other rows too")
             .hint(format!("add `{own}` to `key`")));
@@ -208,8 +227,10 @@ fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
     Ok(())
 }
 
-/// A mirror keeps its condition, or it would lack the old rows that the new one selects, and keep those that
-/// it does not.
+/// Refuses a change of the settings that a sink keeps for life.
+///
+/// A mirror also keeps its condition. Otherwise its target would lack the old rows that the new condition
+/// selects, and keep those that it does not.
 fn check_change(name: &str, old: &SinkSpec, new: &SinkSpec) -> Result<()> {
     let settings = [
         ("`map`", old.map == new.map),

@@ -1,4 +1,12 @@
-//! The kind `source`.
+//! The resource kind `source`: a connector that reads records from a topic, a table or files into a map.
+//!
+//! This file checks the spec of a source against its map and its connection, decides which settings may
+//! change later, and explains each change to the user. The behaviour that sources share with sinks is in
+//! `connector`.
+//!
+//! Several checks depend on the kind of map. In a *state map*, every write replaces the row. In an *event
+//! map*, the first write fixes the row, and later ones change only its *labels*, the columns whose values
+//! become known afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +46,10 @@ impl Kind for SourceSpec {
         depends_on: &[MapSpec::KIND, ConnectionSpec::KIND],
         owns: Some("its position and its dead letters"),
         ..KindInfo::new(
-            "Get: any grant on its map. Delete: `admin` on its map. Apply: that, and `connect` on the connection; if the map `NAME-dead` exists before the source, also `admin` on it. To create it or change which fields it reads, if it reads the target of a sink: also `read` on that sink's map.",
+            "Get: any grant on its map. Delete: `admin` on its map. Apply: that, and `connect` on the \
+             connection; if the map `NAME-dead` exists before the source, also `admin` on it. To create it \
+             or change which fields it reads, if it reads the target of a sink: also `read` on that sink's \
+             map.",
         )
     };
 
@@ -116,23 +127,25 @@ impl Kind for SourceSpec {
         set: &ChangeSet,
     ) -> Result<()> {
         let spec = checked.spec;
-        catalog.map(&spec.map).ok().map_or(Ok(()), |map| map.check_writable())?;
+        if let Ok(map) = catalog.map(&spec.map) {
+            map.check_writable()?;
+        }
+
         let source = match Self::entry(catalog, name).cloned() {
             Some(before) if before.spec == spec => return Ok(()),
             Some(before) => {
                 check_change(name, &before.spec, &spec, catalog.map(&before.spec.map)?)?;
-                // With other expressions or another delay, a resync may fill in further values, and the
-                // source may own other labels. Its task reports both again.
-                let maps_alike =
+
+                // With other expressions or another delay, reading the table again may fill in further
+                // values, and the source may own other labels. Both are reset, and its task reports them
+                // again.
+                let has_same_mapping =
                     before.spec.columns == spec.columns && before.spec.label_delay == spec.label_delay;
+                let keeps_labels = has_same_mapping && before.spec.set == spec.set;
                 Source {
                     connector: connector::changed(&before.connector),
-                    filled_columns: if maps_alike { before.filled_columns } else { 0 },
-                    labels: if maps_alike && before.spec.set == spec.set {
-                        before.labels.clone()
-                    } else {
-                        BTreeSet::new()
-                    },
+                    filled_columns: if has_same_mapping { before.filled_columns } else { 0 },
+                    labels: if keeps_labels { before.labels.clone() } else { BTreeSet::new() },
                     spec,
                     ..Source::clone(&before)
                 }
@@ -149,7 +162,10 @@ impl Kind for SourceSpec {
                 generations: catalog.generations(),
             },
         };
-        catalog.connector_authors.extend(set.by.map(|author| (author, source.connector.id)));
+
+        if let Some(author) = set.by {
+            catalog.connector_authors.insert((author, source.connector.id));
+        }
         catalog.stored.connectors.sources.insert(name.clone(), Arc::new(source));
         Ok(())
     }
@@ -158,11 +174,14 @@ impl Kind for SourceSpec {
         connector::check_all(catalog, &|connector, _| connector.name == name)
     }
 
-    /// A map that is as new as its source has seen none of the records.
+    /// Refuses a start position from which records could count twice in rolling features, unless `force` is
+    /// set.
     fn check_creation(before: &Catalog, after: &Catalog, source: &Source, force: bool) -> Result<()> {
         let rules = after.reread_rules(&source.spec)?;
         let start = source.spec.start;
         rules.check_live(start)?;
+
+        // A map that is created together with its source has seen none of the records.
         if force || before.map_by_id(source.connector.map).is_none() {
             return Ok(());
         }
@@ -170,8 +189,8 @@ impl Kind for SourceSpec {
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
-        connector::delete(catalog, |all| {
-            let source = all.sources.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
+        connector::delete(catalog, |connectors| {
+            let source = connectors.sources.remove(name).ok_or_else(|| unknown(Self::KIND, name))?;
             Ok(source.connector.clone())
         })
     }
@@ -180,58 +199,63 @@ impl Kind for SourceSpec {
         let text =
             "its rows stay: only a source with the same name and table removes those that the table loses";
         let is_state_map = catalog.map(&spec.map).is_ok_and(|map| !map.is_event_map());
-        Vec::from_iter((is_state_map && puts_table(spec)).then(|| text.to_owned()))
+        if is_state_map && puts_table(spec) { vec![text.to_owned()] } else { Vec::new() }
     }
 
     fn changes(before: Option<&Source>, after: &Source) -> Vec<String> {
         let Source { connector: this, spec, .. } = after;
+        // A source that was deleted and created again has another id, and counts as new.
         let before = before.filter(|before| before.connector.id == this.id);
-        let start = match before {
-            None => Some(format!("it reads `{}` into `{}`, from {}", spec.location(), spec.map, spec.start)),
-            Some(before) => (before.spec.start != spec.start).then(|| {
-                format!(
-                    "`start` positions only a new source: `embergrid connector reset {} --to {}` moves this one", this.name, spec.start
-                )
-            }),
-        };
-        let rows = before.map_or_else(
-            || effects_of_creation(spec),
-            |before| effects_of_change(&this.name, &before.spec, spec),
-        );
-        let overwrites = (spec.write == WriteMode::Update && spec.set.is_none()).then(|| {
-            "it overwrites every column whose field a record has: `set` limits it to some".to_owned()
-        });
-        start
-            .into_iter()
-            .chain(rows)
-            .chain(overwrites)
-            .chain([connector::consequence(before.map(|before| &before.connector), this)])
-            .collect()
+
+        let mut changes = Vec::new();
+        if let Some(before) = before {
+            if before.spec.start != spec.start {
+                changes.push(format!(
+                    "`start` positions only a new source: `embergrid connector reset {} --to {}` moves \
+                     this one",
+                    this.name, spec.start
+                ));
+            }
+            changes.extend(effects_of_change(&this.name, &before.spec, spec));
+        } else {
+            changes.push(format!("it reads `{}` into `{}`, from {}", spec.location(), spec.map, spec.start));
+            changes.extend(effects_of_creation(spec));
+        }
+
+        if spec.write == WriteMode::Update && spec.set.is_none() {
+            changes.push(
+                "it overwrites every column whose field a record has: `set` limits it to some".to_owned(),
+            );
+        }
+        changes.push(connector::consequence(before.map(|before| &before.connector), this));
+        changes
     }
 }
 
-/// Whether a source puts the rows of a PostgreSQL table. In a state map, it removes those that a resync does
-/// not find.
+/// Whether a source puts the rows of a PostgreSQL table. In a state map, such a source removes the rows that
+/// it does not find when it reads the whole table again.
 fn puts_table(spec: &SourceSpec) -> bool {
     spec.table.is_some() && spec.write == WriteMode::Put
 }
 
+/// Warns of the effect on the database if a new source has to publish its PostgreSQL table itself.
 fn effects_of_creation(spec: &SourceSpec) -> Vec<String> {
-    const PUBLISHES: &str = "it publishes the table, so PostgreSQL refuses updates and deletes without a replica identity, \
-         until a running node unpublishes it: set `REPLICA IDENTITY FULL` before a migration drops the primary key, or install the \
-         event trigger of the guide to PostgreSQL";
-    Vec::from_iter((spec.table.is_some() && spec.publication.is_none()).then(|| PUBLISHES.to_owned()))
+    const PUBLISHES: &str = "it publishes the table, so PostgreSQL refuses updates and deletes without a \
+         replica identity, until a running node unpublishes it: set `REPLICA IDENTITY FULL` before a \
+         migration drops the primary key, or install the event trigger of the guide to PostgreSQL";
+    if spec.table.is_some() && spec.publication.is_none() { vec![PUBLISHES.to_owned()] } else { Vec::new() }
 }
 
 /// The effects of a new `where` or `columns` on the records that were read.
 fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<String> {
-    if (&old.filter, &old.columns) == (&new.filter, &new.columns) {
+    if old.filter == new.filter && old.columns == new.columns {
         return Vec::new();
     }
+
     let rows = if new.table.is_none() {
         format!(
-            "earlier records are not read again, except those of the last 10 s, and their rows stay as they are: \
-             `embergrid connector reset {name} --to earliest` reads those that the origin still has"
+            "earlier records are not read again, except those of the last 10 s, and their rows stay as they \
+             are: `embergrid connector reset {name} --to earliest` reads those that the origin still has"
         )
     } else if puts_table(new) && old.filter != new.filter {
         "it reads the table again, and a state map loses its rows that fail the new `where`; \
@@ -247,6 +271,7 @@ fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<Stri
 pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
     let rules = catalog.reread_rules(spec)?;
     spec.check_against(rules.connection)?;
+
     if spec.write == WriteMode::Update && rules.map.schema().is_none() {
         return Err(Error::invalid(format!("the map `{}` is plain, and has no columns to update", spec.map))
             .hint("leave out `write`"));
@@ -258,6 +283,7 @@ pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
         ))
         .hint("leave it out"));
     }
+
     check_delete_label(spec, rules.map)?;
     check_set(spec, rules.map)?;
     rules.check_redelivery()?;
@@ -284,6 +310,7 @@ fn check_set(spec: &SourceSpec, map: &Map) -> Result<()> {
     .hint("keep what is learned later in a column with `label = true`"))
 }
 
+/// Checks `delete_label`, the label that a deleted record sets in an event map instead of removing its row.
 fn check_delete_label(spec: &SourceSpec, map: &Map) -> Result<()> {
     let Some(label) = &spec.delete_label else { return Ok(()) };
     if DeleteEffect::of(spec, map) == DeleteEffect::RemovesRow {
@@ -300,35 +327,40 @@ fn check_delete_label(spec: &SourceSpec, map: &Map) -> Result<()> {
         .hint(format!("add the column `{{ name = \"{label}\", type = \"bool\", label = true }}` to the map")))
 }
 
+/// Checks that the expressions of `where` and `columns` parse, and fit the limit on their memory.
 fn check_expressions(spec: &SourceSpec) -> std::result::Result<(), SpecError> {
-    if spec.columns.values().chain(&spec.filter).map(|text| compiled_bytes(text)).sum::<usize>()
-        > MAX_EXPRESSION_BYTES
-    {
+    let bytes: usize = spec.columns.values().chain(&spec.filter).map(|text| compiled_bytes(text)).sum();
+    if bytes > MAX_EXPRESSION_BYTES {
         let error = Error::invalid(format!(
             "its expressions would take more than {} MiB",
             MAX_EXPRESSION_BYTES >> 20
         ));
         return Err(SpecError::at("columns")(error.hint("shorten them, or use fewer regular expressions")));
     }
+
+    // Attributes a syntax error to its setting, and adds a general hint if it has none.
     let blame = |setting: &str, error: Error| {
         let error = match error.hint {
-Some(_) => error,
-None => error.hint("fields are written `total.value` or `items[1].sku`, and keywords and odd names in double quotes"),
-};
+            Some(_) => error,
+            None => error.hint(
+                "fields are written `total.value` or `items[1].sku`, and keywords and odd names in double \
+                 quotes",
+            ),
+        };
         SpecError::at(setting)(error.within(format_args!("`{}`", shown_name(setting))))
     };
-    spec.filter
-        .as_deref()
-        .map(RecordExpr::parse_condition)
-        .transpose()
-        .map_err(|error| blame("where", error))?;
+
+    if let Some(filter) = spec.filter.as_deref() {
+        RecordExpr::parse_condition(filter).map_err(|error| blame("where", error))?;
+    }
     for (column, text) in &spec.columns {
         RecordExpr::parse(text).map_err(|error| blame(&format!("columns.{column}"), error))?;
     }
     Ok(())
 }
 
-/// The expression of a column or the key in a checked spec.
+/// The expression that fills a column or the key in a checked spec. By default it is the record's field of
+/// the same name.
 fn origin(spec: &SourceSpec, column: &str) -> Option<RecordExpr> {
     RecordExpr::parse(spec.columns.get(column).unwrap_or(&format!("\"{column}\""))).ok()
 }
@@ -339,8 +371,11 @@ fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
     *old == SourceSpec { start, order, idle_wait, max_rate, live, label_delay, tombstones, ..new.clone() }
 }
 
-/// Watermarks hold only while each offset means the same record, and each record goes to the same partition
-/// (protocol rule 70).
+/// Refuses a change of the settings that a source keeps for life.
+///
+/// Each partition remembers the last offset that it has applied, its watermark, and skips the records up to
+/// there. That is correct only while each offset means the same record, and each record goes to the same
+/// partition (protocol rule 70).
 fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Result<()> {
     let keeps_field = |column: &str| origin(old, column) == origin(new, column);
     let affinity = map.schema().and_then(|schema| schema.columns().iter().find(|column| column.is_affinity));
@@ -349,6 +384,7 @@ fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Re
     let has_header = |spec: &SourceSpec| {
         spec.path.is_some() && spec.encoding == Some(Encoding::Csv) && spec.header.is_none()
     };
+
     let settings = [
         ("`map`", old.map == new.map),
         ("`connection`", old.connection == new.connection),

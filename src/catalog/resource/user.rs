@@ -1,4 +1,8 @@
-//! The kind `user`.
+//! The resource kind `user`: a person or an application with an access token. Its spec is the set of its
+//! grants.
+//!
+//! [`users`] makes the changes. This file also tells the administrator what a change or a deletion does to
+//! the user's jobs and connectors.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -82,20 +86,25 @@ impl Kind for UserSpec {
     }
 
     fn leftovers(catalog: &Catalog, user: &User) -> Vec<String> {
-        let jobs = catalog.jobs().filter(|job| job.owner == Some(user.id) && !job.state.is_over());
-        let own = catalog
-            .stored
-            .connectors
-            .iter()
-            .filter(|connector| catalog.connector_authors.contains(&(user.id, connector.id)));
-        let connectors = own.map(|connector| {
-            let name = &connector.name;
-            let kind = if catalog.sinks().contains_key(name) { "sink" } else { "source" };
-            format!("its {kind} `{name}` goes on: `embergrid delete {kind} {name}` ends it")
-        });
-        jobs.map(|job| paused(job)).chain(connectors).collect()
+        let mut leftovers = Vec::new();
+        for job in catalog.jobs() {
+            if job.owner == Some(user.id) && !job.state.is_over() {
+                leftovers.push(paused(job));
+            }
+        }
+
+        for connector in catalog.stored.connectors.iter() {
+            if catalog.connector_authors.contains(&(user.id, connector.id)) {
+                let name = &connector.name;
+                let kind = if catalog.sinks().contains_key(name) { "sink" } else { "source" };
+                leftovers
+                    .push(format!("its {kind} `{name}` goes on: `embergrid delete {kind} {name}` ends it"));
+            }
+        }
+        leftovers
     }
 
+    /// Names the jobs that were paused because the user has lost a grant.
     fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
         let owner = Self::entry(after, name).map(|user| user.id);
         let was_running = |job: &Job| before.job(job.id).is_ok_and(|job| job.state == JobState::Running);
@@ -107,11 +116,18 @@ impl Kind for UserSpec {
 
     fn changes(before: Option<&User>, after: &User) -> Vec<String> {
         let Some(before) = before else { return Vec::new() };
-        let grants = (before.grants != after.grants).then(|| {
-            format!("its grants are {} from now on, and its open streams end", listed(&after.grants))
-        });
-        let token = (before.token != after.token).then(|| "its access token was replaced".to_owned());
-        grants.into_iter().chain(token).collect()
+
+        let mut changes = Vec::new();
+        if before.grants != after.grants {
+            changes.push(format!(
+                "its grants are {} from now on, and its open streams end",
+                listed(&after.grants)
+            ));
+        }
+        if before.token != after.token {
+            changes.push("its access token was replaced".to_owned());
+        }
+        changes
     }
 }
 
@@ -124,12 +140,15 @@ impl Command {
     }
 }
 
+/// Tells the administrator that a user's job is paused, and what to do about it.
 fn paused(Job { id, .. }: &Job) -> String {
     format!(
-        "its job {id} is paused: take it over with `embergrid job resume {id}`, or end it with `embergrid job cancel {id}`"
+        "its job {id} is paused: take it over with `embergrid job resume {id}`, or end it with \
+         `embergrid job cancel {id}`"
     )
 }
 
+/// Formats grants as a list with commas.
 pub(super) fn listed(grants: &BTreeSet<Grant>) -> String {
     grants.iter().map(Grant::to_string).collect::<Vec<_>>().join(", ")
 }

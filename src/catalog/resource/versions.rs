@@ -1,9 +1,11 @@
-//! Versions and aliases, which models and processors have alike.
+//! Helpers for the kinds `model` and `processor`, which both have numbered versions and *aliases*, the
+//! movable names for versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{SpecError, model::check_alias};
 
+/// The version that each alias names.
 type Aliases = BTreeMap<String, u32>;
 
 /// The version numbers and aliases of one resource.
@@ -30,11 +32,12 @@ impl Versions {
     }
 }
 
+/// Checks that each alias has a valid name.
 pub(super) fn check_aliases(aliases: &Aliases) -> Result<(), SpecError> {
     aliases.keys().try_for_each(|alias| check_alias(alias).map_err(SpecError::at("aliases")))
 }
 
-/// `champion = 2, next = 3`; none without aliases.
+/// Formats aliases for the audit log, such as `champion = 2, next = 3`. Returns `None` if there are none.
 pub(super) fn alias_list(aliases: &Aliases) -> Option<String> {
     let aliases: Vec<String> =
         aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();

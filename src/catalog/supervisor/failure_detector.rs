@@ -1,4 +1,15 @@
-//! The failure detector: when each node sent its last heartbeat.
+//! The failure detector, which tells from heartbeats whether the members of the cluster are alive.
+//!
+//! The supervisor of every node feeds it each heartbeat ([`Beacon`]) that arrives. A member has failed once
+//! it has been silent for longer than its timeout, which grows if the member has been slow recently. Two
+//! cases need care:
+//!
+//! - A node that sends but does not receive counts as silent, because it could follow no configuration. Each
+//!   heartbeat therefore says whether its sender hears the receiver, and is *valid* only if it does.
+//! - If this node was itself suspended or starved of CPU time, the heartbeats that it has missed are not the
+//!   fault of the others. All timeouts then start over.
+//!
+//! Times are microseconds on this node's monotonic clock. An *incarnation* is one start of a node.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +22,11 @@ use crate::{
     state::Catalog,
 };
 
-/// After this time without heartbeats from a node, this one says that it does not hear it, even if the
-/// configured timeout is longer. That node's own timeout only begins then, so a node that does not receive
-/// would otherwise need two to fail.
+/// The upper bound of the configured timeout when this node reports whether it hears another one.
+///
+/// A node that sends but does not receive fails in two steps: first it reports that it does not hear the
+/// others, and only then does their timeout for it begin. Without this bound, that would take two full
+/// timeouts.
 const MAX_HEARING_TIMEOUT_US: u64 = 500_000;
 
 /// Records the heartbeats of members. Those of other nodes are ignored, so the memory is bounded.
@@ -21,8 +34,9 @@ const MAX_HEARING_TIMEOUT_US: u64 = 500_000;
 pub(super) struct FailureDetector {
     failure_timeout_us: u64,
     nodes: BTreeMap<NodeId, NodeRecord>,
+    /// The last time at which the supervisor handled an input.
     last_input_us: u64,
-    /// Since when this node has run without a pause. During a pause it receives no heartbeats.
+    /// The end of this node's last pause, during which it received no heartbeats.
     awake_since_us: u64,
 }
 
@@ -30,17 +44,18 @@ pub(super) struct FailureDetector {
 #[derive(Clone, Copy, Debug)]
 struct NodeRecord {
     incarnation: Incarnation,
-    /// When it last gave a sign of life: a heartbeat, or its start in the catalog.
+    /// The time of the last sign of life: a valid heartbeat, or the node's start in the catalog.
     at_us: u64,
-    /// Since when it has neither exceeded its timeout nor been marked as down. A node that says goodbye is
-    /// marked as down while its last heartbeats may still arrive.
+    /// The time since which the node has neither exceeded its timeout nor been marked as down. A node that
+    /// says goodbye is marked as down while its last heartbeats may still arrive.
     steady_since_us: u64,
+    /// Whether the catalog lists the node as up.
     is_up: bool,
     /// The last valid heartbeat.
     beacon: Option<ReceivedHeartbeat>,
-    /// When the last heartbeat came, even one whose sender does not hear this node.
+    /// The arrival of the last heartbeat, even one whose sender does not hear this node.
     any_us: u64,
-    /// Since when its heartbeats say that its disk is full, or that it is not.
+    /// The time since which the heartbeats have agreed on whether the disk is full.
     disk_since_us: u64,
     timeout: AdaptiveTimeout,
 }
@@ -76,30 +91,37 @@ impl FailureDetector {
         self.last_input_us
     }
 
+    /// Records a heartbeat, unless it comes from a non-member or from an earlier incarnation.
     pub(super) fn beacon(&mut self, now_us: u64, beacon: &Beacon) {
         let Some(record) = self.nodes.get_mut(&beacon.from) else { return };
         if beacon.incarnation < record.incarnation {
             return;
         }
+
         record.any_us = now_us;
         if !beacon.hears_you {
             return;
         }
+
         let is_first = beacon.incarnation != record.incarnation || record.beacon.is_none();
         let timeout_us = record.timeout.timeout_us(self.failure_timeout_us);
         if is_first || now_us.saturating_sub(record.at_us) >= timeout_us {
             record.steady_since_us = now_us;
         }
+
         // The time in which this node did not run does not count.
         let gap_us = now_us.saturating_sub(record.at_us.max(self.awake_since_us));
-        match is_first {
-            true => record.timeout = AdaptiveTimeout::default(),
-            false => record.timeout.record(gap_us, self.failure_timeout_us),
+        if is_first {
+            record.timeout = AdaptiveTimeout::default();
+        } else {
+            record.timeout.record(gap_us, self.failure_timeout_us);
         }
+
         let was_full = record.beacon.map(|last| last.beacon.memory.disk.is_full);
         if is_first || was_full != Some(beacon.memory.disk.is_full) {
             record.disk_since_us = now_us;
         }
+
         record.incarnation = beacon.incarnation;
         record.at_us = now_us;
         record.beacon = Some(ReceivedHeartbeat { beacon: *beacon, at_us: now_us });
@@ -108,6 +130,7 @@ impl FailureDetector {
     /// Adopts the members of a catalog. The start of a node counts as a sign of life.
     pub(super) fn follow(&mut self, now_us: u64, catalog: &Catalog) {
         self.nodes.retain(|node, _| catalog.member(*node).is_some());
+
         for member in catalog.members() {
             let incarnation = member.incarnation;
             let is_up = member.is_up();
@@ -121,19 +144,24 @@ impl FailureDetector {
                 disk_since_us: now_us,
                 timeout: AdaptiveTimeout::default(),
             };
+
             let record = self.nodes.entry(member.node.id).or_insert(started);
             if record.incarnation < incarnation {
                 *record = started;
             }
-            if std::mem::replace(&mut record.is_up, is_up) && !is_up {
+
+            if record.is_up && !is_up {
                 record.steady_since_us = now_us;
             }
+            record.is_up = is_up;
         }
     }
 
-    /// When a node counts as failed if no further heartbeat comes. For a node without heartbeats the timeout
-    /// begins when this node became the leader. A node that no commit waits for (`is_needed` is false) gets
-    /// the longest timeout: it may have just started.
+    /// The time at which a node counts as failed if no further heartbeat comes.
+    ///
+    /// For a node without heartbeats, the timeout begins no earlier than when this node became the leader. A
+    /// node that no commit waits for (`is_needed` is false) gets the longest timeout, because it may have
+    /// just started.
     pub(super) fn silent_at(&self, member: &Member, is_needed: bool, leading_since_us: u64) -> u64 {
         let record = self.nodes.get(&member.node.id);
         let since_us = match record {
@@ -168,27 +196,31 @@ impl FailureDetector {
         })
     }
 
-    /// The disk of a node that sends heartbeats, and for how long it has been full, or not full.
+    /// The disk of a node, and the microseconds for which it has been full, or not full. `None` unless the
+    /// node sends heartbeats.
     pub(super) fn disk(&self, now_us: u64, member: &Member) -> Option<(DiskUse, u64)> {
-        let record = self.nodes.get(&member.node.id).filter(|_| self.is_heard(now_us, member))?;
-        Some((record.beacon?.beacon.memory.disk, record.at_us.saturating_sub(record.disk_since_us)))
+        if !self.is_heard(now_us, member) {
+            return None;
+        }
+
+        let record = self.nodes.get(&member.node.id)?;
+        let disk = record.beacon?.beacon.memory.disk;
+        Some((disk, record.at_us.saturating_sub(record.disk_since_us)))
     }
 
     /// Whether a node has sent heartbeats without interruption for the whole failure timeout, and still does.
     pub(super) fn is_steady(&self, now_us: u64, member: &Member) -> bool {
-        self.nodes.get(&member.node.id).is_some_and(|record| {
-            self.is_heard(now_us, member)
-                && record.at_us.saturating_sub(record.steady_since_us) >= self.failure_timeout_us
-        })
+        let Some(record) = self.nodes.get(&member.node.id) else { return false };
+        let steady_for_us = record.at_us.saturating_sub(record.steady_since_us);
+        self.is_heard(now_us, member) && steady_for_us >= self.failure_timeout_us
     }
 
     /// Whether this incarnation of a node sends heartbeats.
     pub(super) fn is_heard(&self, now_us: u64, member: &Member) -> bool {
-        self.nodes.get(&member.node.id).is_some_and(|record| {
-            record.incarnation == member.incarnation
-                && record.beacon.is_some()
-                && now_us < record.at_us.saturating_add(self.timeout_us(record))
-        })
+        let Some(record) = self.nodes.get(&member.node.id) else { return false };
+        record.incarnation == member.incarnation
+            && record.beacon.is_some()
+            && now_us < record.at_us.saturating_add(self.timeout_us(record))
     }
 
     /// The last heartbeat of a node that hears this one, unless it is older than the configured timeout.
@@ -203,9 +235,7 @@ impl FailureDetector {
 
     /// The last heartbeat of this incarnation of a node.
     pub(super) fn last_beacon(&self, member: &Member) -> Option<ReceivedHeartbeat> {
-        self.nodes
-            .get(&member.node.id)
-            .and_then(|record| record.beacon)
-            .filter(|received| received.beacon.incarnation == member.incarnation)
+        let received = self.nodes.get(&member.node.id)?.beacon?;
+        (received.beacon.incarnation == member.incarnation).then_some(received)
     }
 }

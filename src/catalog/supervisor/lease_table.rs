@@ -1,4 +1,12 @@
-//! Leases for nodes that hold a partition alone (protocol rule 14).
+//! The control leader's leases for nodes that hold a partition alone (protocol rule 14).
+//!
+//! A primary may serve only under a lease, which its backups normally grant. A *sole holder* has no backups,
+//! so the leader answers its heartbeats with leases instead. A leader that has been deposed without knowing
+//! it must grant none. So a heartbeat is answered only after a quorum has confirmed the leadership *since*
+//! that heartbeat arrived.
+//!
+//! The table also remembers the last grant to each node, because the node may be replaced only when that has
+//! run out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +18,10 @@ use super::{Effect, Grant, LeaderEnv, failure_detector::ReceivedHeartbeat};
 /// The leases that were granted, and the quorum confirmation that the next ones wait for.
 #[derive(Debug, Default)]
 pub(super) struct LeaseTable {
-    /// When the last heartbeat was received that was answered with a lease.
+    /// For each node, the arrival time of the last heartbeat that was answered with a lease.
     granted_us: BTreeMap<NodeId, u64>,
     confirmation: Option<Confirmation>,
+    /// Backoff: the earliest time for the next confirmation, after one has failed.
     paused_until_us: u64,
 }
 
@@ -21,13 +30,15 @@ pub(super) struct LeaseTable {
 #[derive(Debug)]
 struct Confirmation {
     round: u64,
+    /// The time at which the request is given up.
     until_us: u64,
     /// The heartbeats that it covers.
     beacons: Vec<ReceivedHeartbeat>,
 }
 
 impl LeaseTable {
-    /// Requests a confirmation if a heartbeat waits for one.
+    /// Requests a confirmation if a heartbeat waits for one. The nodes in `moving` are being replaced, and
+    /// get no lease. The round's number is taken from the counter `next`.
     pub(super) fn ask(
         &mut self,
         env: &LeaderEnv<'_>,
@@ -41,17 +52,23 @@ impl LeaseTable {
         if self.confirmation.is_some() || env.now_us < self.paused_until_us {
             return;
         }
-        let beacons: Vec<ReceivedHeartbeat> = env
-            .placement
-            .sole
-            .iter()
-            .filter(|node| !moving.contains(node) || Mutant::GrantsWhileMoving.is_on())
-            .filter_map(|node| env.detector.last_beacon(env.placement.catalog().member(*node)?))
-            .filter(|received| self.is_worth_a_grant(env, received))
-            .collect();
+
+        let mut beacons = Vec::new();
+        for node in &env.placement.sole {
+            if moving.contains(node) && !Mutant::GrantsWhileMoving.is_on() {
+                continue;
+            }
+            if let Some(member) = env.placement.catalog().member(*node)
+                && let Some(received) = env.detector.last_beacon(member)
+                && self.is_worth_a_grant(env, &received)
+            {
+                beacons.push(received);
+            }
+        }
         if beacons.is_empty() {
             return;
         }
+
         let round = *next;
         *next += 1;
         let until_us = env.now_us.saturating_add(env.settings.answer_timeout_us);
@@ -102,7 +119,7 @@ impl LeaseTable {
 
     /// Whether the last lease of a node has run out.
     pub(super) fn is_over(&self, env: &LeaderEnv<'_>, node: NodeId) -> bool {
-        let granted_us = self.granted_us.get(&node).filter(|_| !Mutant::MovesBeforeGrantEnds.is_on());
-        granted_us.is_none_or(|granted_us| granted_us.saturating_add(env.settings.grant_us) <= env.now_us)
+        let Some(granted_us) = self.granted_us.get(&node) else { return true };
+        Mutant::MovesBeforeGrantEnds.is_on() || granted_us.saturating_add(env.settings.grant_us) <= env.now_us
     }
 }

@@ -1,8 +1,10 @@
 //! Drains nodes so that the others are fully connected (protocol rule 106).
 //!
-//! One end of every bad link has to give up its partitions. In the graph of the bad links, such a set of
-//! nodes is a *vertex cover*, and the leader looks for the cheapest one. It then approaches that set one
-//! command at a time: first the nodes return that are no longer in it, and then the missing ones are drained.
+//! A *bad link* is the network between two live nodes that do not reach each other, so that no partition can
+//! replicate between them. One end of every bad link has to give up its partitions. In the graph of the bad
+//! links, such a set of nodes is a *vertex cover*, and the leader looks for the cheapest one. It then
+//! approaches that set one command at a time: first the nodes return that are no longer in it, and then the
+//! missing ones are drained.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,21 +47,23 @@ impl LinkFaults {
             env.links.bad().filter(|link| link.ends().iter().all(|end| nodes.contains(end))).collect();
         let chosen = choose(env, &members, &links);
 
+        // First the nodes that are drained already: let one return, or update the peers that it cannot reach.
         for member in members.iter().filter(|member| member.has_link_fault()) {
             let node = member.node.id;
             let peers = peers_of(node, &links);
-            let is_needed_out = match &chosen {
+            let must_stay_drained = match &chosen {
                 Some(chosen) => chosen.contains(&node),
                 None => !peers.is_empty(),
             };
-            if !is_needed_out && may_return(env, member) {
+            if !must_stay_drained && may_return(env, member) {
                 return Some(set_link_fault(member, BTreeSet::new()));
             }
-            if is_needed_out && peers != member.cut_from {
+            if must_stay_drained && peers != member.cut_from {
                 return Some(set_link_fault(member, peers));
             }
         }
 
+        // Then drain one more of the chosen nodes.
         let chosen = chosen?;
         let next =
             members.iter().find(|member| chosen.contains(&member.node.id) && !member.has_link_fault())?;
@@ -67,6 +71,7 @@ impl LinkFaults {
         if env.now_us < self.next_drain_us || drained >= max_drained(&members) {
             return None;
         }
+
         self.next_drain_us = env.now_us.saturating_add(env.settings.link_fault_us);
         Some(set_link_fault(next, peers_of(next.node.id, &links)))
     }
@@ -106,7 +111,9 @@ fn choose(env: &LeaderEnv<'_>, members: &[&Member], links: &[NetworkLink]) -> Op
             usable_nodes: usize::from(!member.draining && !member.has_disk_fault),
             nodes: 1,
             new_drains: usize::from(!member.has_link_fault()),
-            replicas: configurations.filter(|held| held.replica_at(member.node.id).is_some()).count(),
+            replicas: configurations
+                .filter(|configuration| configuration.replica_at(member.node.id).is_some())
+                .count(),
         };
         costs.insert(member.node.id, cost);
     }

@@ -93,6 +93,7 @@ impl LinkMonitor {
             }
         }
 
+        // Find the nodes that are alive, and the links to them that are down right now.
         self.alive.clear();
         for (index, member) in catalog.members().enumerate() {
             // Each node reaches itself, so those that have reported are alive too.
@@ -116,6 +117,8 @@ impl LinkMonitor {
             outages.is_bad = outages.total_us >= limit_us;
         }
 
+        // A link recovers after it has been up without interruption, for a time that doubles with each
+        // recovery.
         for outages in self.outages.values_mut() {
             let recovery_us = settings.link_recovery_us << outages.recoveries.min(MAX_DOUBLINGS);
             if now_us >= outages.last_down_us.saturating_add(recovery_us) {

@@ -1,4 +1,7 @@
 //! The memory and disk usage that a node reports in its heartbeats.
+//!
+//! The control leader gives no new replicas to a node that has no capacity for them, and primaries refuse
+//! writes that would add bytes to a full node.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +12,7 @@ use super::BytesByOwner;
 pub struct MemoryUse {
     /// The bytes in use.
     pub used: u64,
-    /// The owners of those bytes.
+    /// The bytes in use, broken down by kind of data.
     pub owners: BytesByOwner,
     /// The limit in bytes, if there is one.
     pub limit: Option<u64>,
@@ -22,7 +25,7 @@ pub struct MemoryUse {
 /// The disk usage of a node's log and snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUse {
-    /// Their bytes.
+    /// The size of the log and the snapshots, in bytes.
     pub used: u64,
     /// The disk is full or has failed: writes of rows are refused.
     pub is_full: bool,
@@ -60,8 +63,10 @@ impl MemoryUse {
     /// The bytes by which the rows may grow until memory is measured again; none if they may not. It is half
     /// of the free memory, because a small row takes twice its size.
     pub fn row_budget(&self) -> Option<u64> {
+        if self.is_full() {
+            return None;
+        }
         match self.limit {
-            _ if self.is_full() => None,
             Some(limit) => Some(limit.saturating_sub(self.used) / 2),
             None => Some(u64::MAX),
         }

@@ -1,4 +1,7 @@
-//! Inputs and effects of a supervisor.
+//! The inputs and effects of the [`Supervisor`](super::Supervisor).
+//!
+//! The supervisor is a state machine without I/O. Its caller hands in each [`Input`] and carries out the
+//! resulting [`Effect`]s. The outcome of a proposal or a confirmation comes back as another input.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -57,7 +60,7 @@ pub struct Beacon {
     pub from: NodeId,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// When it was sent, on the sender's clock.
+    /// The time at which it was sent, in microseconds on the sender's clock.
     pub sent_us: u64,
     /// Whether the sender receives the heartbeats of the receiver. A node that sends but does not receive (a
     /// one-way partition) counts as failed, because it cannot follow configurations.
@@ -102,7 +105,7 @@ pub struct Grant {
     pub to: NodeId,
     /// The holder's incarnation that sent the heartbeat.
     pub incarnation: Incarnation,
-    /// When it sent the heartbeat, on its own clock.
+    /// The time at which the holder sent the heartbeat, in microseconds on its own clock.
     pub sent_us: u64,
     /// The placement version that the grant is based on.
     pub placement: PlacementVersion,

@@ -5,12 +5,13 @@
 //! from their partitions, to fill missing replicas, and to rebalance partitions. And it grants leases to the
 //! nodes that hold a partition alone. If two live nodes cannot reach each other, it drains one of them.
 //!
-//! Rule 14 of the protocol rests on the supervisor's *term*, a number in the catalog that each new control
-//! leader raises before it grants a lease or moves anything (a fencing token). A lease is granted for a
-//! heartbeat that was received before the control group confirmed that the term is the present one. A sole
-//! holder is replaced, by [`Step::Promote`](crate::cluster::configuration::Step::Promote), only in a term in
-//! which all leases of earlier terms and of this one were waited out. A proposal from another term is
-//! refused, however late it is applied. So nobody has to know when exactly a leader was deposed.
+//! A partition must never have two primaries that both serve (protocol rule 14). For a *sole holder*, a
+//! primary without backups, that rests on the supervisor's *term*: a number in the catalog that each new
+//! control leader raises before it grants a lease or replaces a holder (a fencing token). A lease is granted
+//! for a heartbeat that was received before the control group confirmed that the term is the present one. A
+//! sole holder is replaced, by [`Step::Promote`](crate::cluster::configuration::Step::Promote), only after
+//! all leases of earlier terms and of this one have run out. A promotion from another term is refused,
+//! however late it is applied. So nobody has to know when exactly a leader was deposed.
 
 mod disks;
 mod failure_detector;
@@ -49,7 +50,7 @@ use self::{
     failure_detector::FailureDetector, leadership::Leadership, link_monitor::LinkMonitor,
     placement_index::PlacementIndex, restart_timer::RestartTimer,
 };
-use crate::{cluster::member::Member, state::Catalog};
+use crate::state::Catalog;
 
 /// The supervisor of one node.
 #[derive(Debug)]
@@ -63,6 +64,7 @@ pub struct Supervisor {
     avoids_leading: bool,
     placement: PlacementIndex,
     restart_timer: RestartTimer,
+    /// Present only while this node is the control leader.
     leadership: Option<Leadership>,
     /// The next number of a proposal or confirmation, unique over all leaderships of this node.
     next: u64,
@@ -105,10 +107,12 @@ impl Supervisor {
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         let now_us = now.mono_us;
         self.detector.watch(now_us);
+
         match input {
             Input::Beacon(beacon) => {
                 self.detector.beacon(now_us, &beacon);
                 self.placement.note_capacity(beacon.from, self.detector.has_capacity(beacon.from));
+                // This node's own heartbeats set the pace at which the links are evaluated.
                 if beacon.from == self.me {
                     self.links.update(now_us, self.placement.catalog(), &self.detector, &self.settings);
                     self.avoids_leading = self.knows_better_leader(now_us);
@@ -135,6 +139,7 @@ impl Supervisor {
             }
             Input::Tick => {}
         }
+
         self.as_leader(now_us, effects, |leadership, env, next, effects| leadership.act(env, next, effects));
     }
 
@@ -162,27 +167,34 @@ impl Supervisor {
 
     /// The other members that have failed, as far as this node can tell by itself.
     pub fn silent(&self, now: Now) -> BTreeSet<NodeId> {
-        let others = self.placement.catalog().members().filter(|member| member.node.id != self.me);
-        let silent = others.filter(|member| self.detector.silent_at(member, true, 0) <= now.mono_us);
-        silent.map(|member| member.node.id).collect()
-    }
-
-    /// When a tick is due, unless another input comes first.
-    pub fn next_deadline(&self) -> u64 {
-        let detector = &self.detector;
-        let placement = &self.placement;
-        let due = detector.last_input_us().saturating_add(self.settings.tick_us);
-        match &self.leadership {
-            Some(leadership) => placement
-                .others_up(self.me)
-                .map(|member| detector.silent_at(member, placement.is_needed(member), leadership.since_us()))
-                // For nodes that have failed already, ticks are enough.
-                .filter(|silent_us| *silent_us > detector.last_input_us())
-                .fold(due, u64::min),
-            None => due,
+        let mut silent = BTreeSet::new();
+        for member in self.placement.catalog().members() {
+            if member.node.id != self.me && self.detector.silent_at(member, true, 0) <= now.mono_us {
+                silent.insert(member.node.id);
+            }
         }
+        silent
     }
 
+    /// The monotonic time at which a tick is due, in microseconds, unless another input comes first.
+    pub fn next_deadline(&self) -> u64 {
+        let last_input_us = self.detector.last_input_us();
+        let mut deadline_us = last_input_us.saturating_add(self.settings.tick_us);
+        let Some(leadership) = &self.leadership else { return deadline_us };
+
+        // The leader also wakes at the moment when a node's timeout expires. For nodes that have failed
+        // already, the regular ticks are enough.
+        for member in self.placement.others_up(self.me) {
+            let is_needed = self.placement.is_needed(member);
+            let silent_us = self.detector.silent_at(member, is_needed, leadership.since_us());
+            if silent_us > last_input_us {
+                deadline_us = deadline_us.min(silent_us);
+            }
+        }
+        deadline_us
+    }
+
+    /// Whether this node has a bad link, while it reaches a voter without one that could be elected instead.
     fn knows_better_leader(&self, now_us: u64) -> bool {
         if !self.links.has_bad_link(self.me) || Mutant::LeadsAcrossBadLink.is_on() {
             return false;
@@ -213,6 +225,7 @@ impl Supervisor {
         self.placement.follow(catalog);
     }
 
+    /// Runs `act` with the present view of the cluster, if this node leads and the cluster has been founded.
     fn as_leader(
         &mut self,
         now_us: u64,
@@ -223,16 +236,20 @@ impl Supervisor {
         if !self.placement.catalog().is_founded() {
             return;
         }
+
         let detector = &self.detector;
         let placement = &self.placement;
         let since_us = leadership.since_us();
-        let is_heard =
-            |member: &&Member| now_us < detector.silent_at(member, placement.is_needed(member), since_us);
-        let heard = placement.others_up(self.me).filter(is_heard);
-        let mut present: BTreeSet<NodeId> = heard.map(|member| member.node.id).collect();
+        let mut present = BTreeSet::new();
+        for member in placement.others_up(self.me) {
+            if now_us < detector.silent_at(member, placement.is_needed(member), since_us) {
+                present.insert(member.node.id);
+            }
+        }
         if placement.catalog().is_up(self.me) {
             present.insert(self.me);
         }
+
         let env = LeaderEnv {
             settings: &self.settings,
             detector,

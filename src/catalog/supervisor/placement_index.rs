@@ -1,4 +1,10 @@
 //! The placement of partitions, indexed for the supervisor.
+//!
+//! The control leader looks for work after every heartbeat, while the placement changes rarely. So the
+//! partitions that need a replica or a new primary are listed once for each version of the placement.
+//!
+//! The *in-sync* replicas of a partition are those that every commit waits for. An *eligible* replica has
+//! left that set but lacks nothing, and a *former holder* is a node that has left it and keeps an older copy.
 
 use std::{
     collections::BTreeSet,
@@ -38,35 +44,43 @@ pub(super) struct PlacementIndex {
 
 impl PlacementIndex {
     fn of(catalog: Arc<Catalog>) -> Self {
-        let held = || (0..).map(PartitionId).zip(catalog.configurations());
-        let choose = |is_chosen: &dyn Fn(&Configuration) -> bool| -> Vec<PartitionId> {
-            held().filter(|(_, held)| is_chosen(held)).map(|(partition, _)| partition).collect()
-        };
-        let in_sync = catalog.configurations().iter().flat_map(|held| &held.in_sync);
-        let needed = in_sync.map(|replica| replica.node).collect();
-        let sole = held().filter_map(|(_, held)| held.sole_node()).collect();
-        let mut lacking = choose(&|held| {
-            let replicas =
-                held.in_sync.len() + held.learners.len() + usize::from(catalog.awaits_restart(held));
-            (replicas < catalog.replicas_wanted() || catalog.blocks_restart(held))
-                && catalog.has_primary_up(held)
-                && !is_being_handed_over(&catalog, held)
-                && returns::candidate(&catalog, held).is_none()
-        });
+        let mut needed = BTreeSet::new();
+        let mut sole = BTreeSet::new();
+        let mut lacking = Vec::new();
+        let mut returning = Vec::new();
+        let mut orphaned = Vec::new();
+
+        for (partition, configuration) in (0..).map(PartitionId).zip(catalog.configurations()) {
+            needed.extend(configuration.in_sync.iter().map(|replica| replica.node));
+            if let Some(node) = configuration.sole_node() {
+                sole.insert(node);
+            }
+
+            // A former holder only has to catch up, so its partition gets no new copy meanwhile.
+            if let Some(node) = returns::candidate(&catalog, configuration) {
+                returning.push((partition, node));
+            } else if needs_fill(&catalog, configuration) {
+                lacking.push(partition);
+            }
+
+            if is_orphaned(&catalog, configuration) {
+                orphaned.push(partition);
+            }
+        }
+
         cold_sort_by_key(&mut lacking, |partition| {
-            catalog.configuration(*partition).map(|held| held.in_sync.len())
+            catalog.configuration(*partition).map(|configuration| configuration.in_sync.len())
         });
-        let orphaned = choose(&|held| {
-            !held.is_lost()
-                && !held.in_sync.iter().any(|replica| catalog.is_up(replica.node))
-                && held.eligible.iter().any(|replica| catalog.is_up(replica.node))
-        });
-        let crowded = BTreeSet::new();
-        let moves = OnceLock::new();
-        let returning = held()
-            .filter_map(|(partition, held)| Some((partition, returns::candidate(&catalog, held)?)))
-            .collect();
-        PlacementIndex { needed, sole, returning, lacking, orphaned, crowded, moves, catalog }
+        PlacementIndex {
+            catalog,
+            needed,
+            sole,
+            lacking,
+            returning,
+            orphaned,
+            crowded: BTreeSet::new(),
+            moves: OnceLock::new(),
+        }
     }
 
     /// Updates the index for a later catalog. A crowded node stays so until it reports otherwise.
@@ -98,6 +112,7 @@ impl PlacementIndex {
         &self.catalog
     }
 
+    /// Whether `catalog` has a later placement than the indexed one.
     pub(super) fn is_newer(&self, catalog: &Catalog) -> bool {
         catalog.placement > self.catalog.placement
     }
@@ -113,8 +128,27 @@ impl PlacementIndex {
     }
 }
 
+/// Whether a partition lacks a replica, and has a primary that can fill one.
+fn needs_fill(catalog: &Catalog, configuration: &Configuration) -> bool {
+    // A node in a planned restart keeps its place, so it counts as a replica.
+    let mut replicas = configuration.in_sync.len() + configuration.learners.len();
+    if catalog.awaits_restart(configuration) {
+        replicas += 1;
+    }
+
+    let lacks_replica = replicas < catalog.replicas_wanted() || catalog.blocks_restart(configuration);
+    lacks_replica && catalog.has_primary_up(configuration) && !is_being_handed_over(catalog, configuration)
+}
+
+/// Whether all in-sync replicas of a partition are down, while an eligible one is up.
+fn is_orphaned(catalog: &Catalog, configuration: &Configuration) -> bool {
+    !configuration.is_lost()
+        && !configuration.in_sync.iter().any(|replica| catalog.is_up(replica.node))
+        && configuration.eligible.iter().any(|replica| catalog.is_up(replica.node))
+}
+
 /// Whether the primary is about to change. A new primary restarts every fill, so none is begun before. With
 /// too few in-sync replicas the role cannot be handed over, and the fill must not wait for that.
-pub(super) fn is_being_handed_over(catalog: &Catalog, held: &Configuration) -> bool {
-    held.successor.is_some() && held.in_sync.len() >= usize::from(catalog.min_in_sync)
+pub(super) fn is_being_handed_over(catalog: &Catalog, configuration: &Configuration) -> bool {
+    configuration.successor.is_some() && configuration.in_sync.len() >= usize::from(catalog.min_in_sync)
 }

@@ -1,4 +1,9 @@
 //! Promotes eligible replicas of partitions whose in-sync replicas have all failed.
+//!
+//! An *eligible* replica was removed from the in-sync set, but lacks nothing, because nothing could commit
+//! since (protocol rule 4). It can therefore become the primary without a loss. The old primary may only be
+//! cut off from the control leader, and still serve under a lease from it. So the promotion waits until that
+//! lease has run out (rule 14).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,32 +21,40 @@ pub(super) fn due(
     moving: &mut BTreeSet<NodeId>,
 ) -> Vec<ConfigurationChange> {
     let catalog = env.placement.catalog();
-    let held = env.placement.orphaned.iter().filter_map(|partition| {
-        let configuration = catalog.configuration(*partition)?;
-        is_free(env, leases, configuration).then_some((*partition, configuration))
-    });
-    let held: Vec<(PartitionId, &Configuration)> = held.collect();
-    if held.is_empty() {
+    let mut promotable: Vec<(PartitionId, &Configuration)> = Vec::new();
+    for partition in &env.placement.orphaned {
+        if let Some(configuration) = catalog.configuration(*partition)
+            && may_replace_holders(env, leases, configuration)
+        {
+            promotable.push((*partition, configuration));
+        }
+    }
+    if promotable.is_empty() {
         return Vec::new();
     }
-    let mut primaries: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let present = catalog.configurations().iter().filter_map(Configuration::primary_node);
-    for node in present.filter(|node| env.present.contains(node)) {
-        *primaries.entry(node).or_default() += 1;
+
+    // Choose among the eligible replicas so that the primaries are spread evenly over the nodes.
+    let mut primaries_by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for node in catalog.configurations().iter().filter_map(Configuration::primary_node) {
+        if env.present.contains(&node) {
+            *primaries_by_node.entry(node).or_default() += 1;
+        }
     }
-    let choices: Vec<Vec<NodeId>> = held.iter().map(|(_, held)| candidates(env, held)).collect();
-    let chosen = share(&mut primaries, &choices);
+    let choices: Vec<Vec<NodeId>> =
+        promotable.iter().map(|(_, configuration)| candidates(env, configuration)).collect();
+    let chosen = share(&mut primaries_by_node, &choices);
+
     let mut changes = Vec::new();
-    for ((partition, configuration), candidate) in held.into_iter().zip(chosen) {
-        let Some(candidate) = candidate.and_then(|node| configuration.replica_at(node)) else { continue };
-        moving.extend(configuration.in_sync.iter().map(|replica| replica.node));
-        changes.push(configuration.change(partition, Step::Promote { join: candidate.join, term }));
+    for ((partition, configuration), node) in promotable.into_iter().zip(chosen) {
+        let Some(replica) = node.and_then(|node| configuration.replica_at(node)) else { continue };
+        moving.extend(configuration.in_sync.iter().map(|holder| holder.node));
+        changes.push(configuration.change(partition, Step::Promote { join: replica.join, term }));
     }
     changes
 }
 
-/// Whether all holders are still silent, and their leases have run out.
-fn is_free(env: &LeaderEnv<'_>, leases: &LeaseTable, configuration: &Configuration) -> bool {
+/// Whether all in-sync replicas are still silent, and their leases have run out.
+fn may_replace_holders(env: &LeaderEnv<'_>, leases: &LeaseTable, configuration: &Configuration) -> bool {
     configuration.in_sync.iter().all(|replica| {
         let member = env.placement.catalog().member(replica.node);
         let is_heard = member.is_some_and(|member| env.detector.is_heard(env.now_us, member));
@@ -49,6 +62,7 @@ fn is_free(env: &LeaderEnv<'_>, leases: &LeaseTable, configuration: &Configurati
     })
 }
 
+/// The live nodes that hold an eligible replica of the partition.
 fn candidates(env: &LeaderEnv<'_>, configuration: &Configuration) -> Vec<NodeId> {
     let nodes = configuration.eligible.iter().map(|replica| replica.node);
     nodes.filter(|node| env.present.contains(node)).collect()

@@ -1,8 +1,12 @@
-//! Proposals in flight: at most one of each kind.
+//! Tracks the commands that the control leader has proposed, until their outcomes arrive or time out.
+//!
+//! The leader derives its proposals from the catalog after every input, and the catalog changes only when a
+//! proposal is applied. Allowing one proposal of each kind in flight keeps it from repeating a command
+//! meanwhile.
 
 use std::collections::BTreeMap;
 
-use super::{Effect, ProposalId, Settings};
+use super::{Effect, LeaderEnv, ProposalId};
 use crate::command::Command;
 
 /// The kinds of proposals.
@@ -25,6 +29,7 @@ pub(super) struct Proposals {
     paused_until_us: BTreeMap<Kind, u64>,
 }
 
+/// A proposal in flight, and the time at which it is given up.
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     id: ProposalId,
@@ -38,23 +43,26 @@ impl Proposals {
         !is_paused && !self.flights.contains_key(&kind)
     }
 
+    /// Emits a proposal, and records it as in flight. Its id is taken from the counter `next`.
     pub(super) fn propose(
         &mut self,
         kind: Kind,
         command: Command,
-        (now_us, settings, next): (u64, &Settings, &mut u64),
+        env: &LeaderEnv<'_>,
+        next: &mut u64,
         effects: &mut Vec<Effect>,
     ) {
         let proposal = ProposalId(*next);
         *next += 1;
-        let until_us = now_us.saturating_add(settings.answer_timeout_us);
+
+        let until_us = env.now_us.saturating_add(env.settings.answer_timeout_us);
         self.flights.insert(kind, Flight { id: proposal, until_us });
         effects.push(Effect::Propose { proposal, command: Box::new(command) });
     }
 
     /// Ends a proposal. Returns its kind, unless it has timed out before.
     pub(super) fn land(&mut self, id: ProposalId) -> Option<Kind> {
-        let kind = self.flights.iter().find(|(_, flight)| flight.id == id).map(|(kind, _)| *kind)?;
+        let (&kind, _) = self.flights.iter().find(|(_, flight)| flight.id == id)?;
         self.flights.remove(&kind);
         Some(kind)
     }
@@ -66,11 +74,16 @@ impl Proposals {
 
     /// Ends the proposals that have timed out. Returns their kinds.
     pub(super) fn give_up(&mut self, now_us: u64) -> Vec<Kind> {
-        let late = self.flights.iter().filter(|(_, flight)| flight.until_us <= now_us);
-        let late: Vec<Kind> = late.map(|(kind, _)| *kind).collect();
-        for kind in &late {
+        let mut timed_out = Vec::new();
+        for (kind, flight) in &self.flights {
+            if flight.until_us <= now_us {
+                timed_out.push(*kind);
+            }
+        }
+
+        for kind in &timed_out {
             self.flights.remove(kind);
         }
-        late
+        timed_out
     }
 }

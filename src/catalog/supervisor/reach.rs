@@ -1,4 +1,7 @@
 //! The members that a node reaches, as its heartbeats report them.
+//!
+//! A node *reaches* another if heartbeats pass between them in both directions. By comparing the reports of
+//! all nodes, the link monitor tells a bad link between two live nodes from the failure of a node.
 
 use embergrid_types::NodeId;
 use serde::{Deserialize, Serialize};

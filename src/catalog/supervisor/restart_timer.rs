@@ -1,10 +1,13 @@
 //! The time limit of a planned restart (protocol rule 48).
+//!
+//! While a node restarts, the cluster waits for it instead of copying its replicas elsewhere. The control
+//! leader asks this timer when to stop waiting.
 
 use super::LeaderEnv;
 use crate::{cluster::restart::Restart, state::Catalog};
 
-/// Since when this node knows of the planned restart. Every node counts, so a new control leader does not
-/// begin again.
+/// The planned restart, and the time at which this node learned of it. Every node runs the timer, so a new
+/// control leader does not begin the wait again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RestartTimer {
     restart: Option<Restart>,
@@ -12,6 +15,7 @@ pub(super) struct RestartTimer {
 }
 
 impl RestartTimer {
+    /// Starts the timer over if the catalog has another planned restart than before.
     pub(super) fn follow(&mut self, now_us: u64, catalog: &Catalog) {
         if self.restart != catalog.restart {
             *self = RestartTimer { restart: catalog.restart, since_us: now_us };
@@ -27,6 +31,7 @@ impl RestartTimer {
                 && member.is_up()
                 && env.detector.is_heard(env.now_us, member)
         });
+
         let until_us = self.since_us.saturating_add(restart.wait_ms.saturating_mul(1_000));
         (is_back || until_us <= env.now_us).then_some(restart)
     }

@@ -1,4 +1,4 @@
-//! Settings of a supervisor.
+//! The settings of the supervisor, which detects failures and places replicas on the control leader.
 
 /// Timeouts and limits of a supervisor. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,17 +18,17 @@ pub struct Settings {
     pub retry_us: u64,
     /// A node whose disk is full or hangs for so long leaves its partitions.
     pub disk_fault_us: u64,
-    /// It returns when its disk has been well for so long.
+    /// Such a node returns when its disk has been healthy for so long.
     pub disk_recovery_us: u64,
     /// A network link that has been down for so long in all is bad. It is also the least time between two
     /// drains for bad links.
     pub link_fault_us: u64,
     /// A bad link has recovered when it has been up for so long, or for longer if it has been bad before.
     pub link_recovery_us: u64,
-    /// The transfer budget of a node: replicas that it sends at one time, and replicas that it receives.
-    /// Hand-overs count too.
+    /// The transfer budget of a node: the most replicas that it sends at one time, and the most that it
+    /// receives. Hand-overs of the primary's role count too.
     pub fills_per_node: usize,
-    /// Partitions that are moved at one time in the whole cluster.
+    /// The most partitions that are moved at one time in the whole cluster.
     pub moves: usize,
 }
 

@@ -1,4 +1,8 @@
 //! Limits the transfers that each node takes part in at one time.
+//!
+//! A transfer is a *fill*, in which a primary copies a partition to a new replica, or a *hand-over* of the
+//! primary's role. After a failure or a join, many partitions need one at once. The control leader computes
+//! the budget each time it looks for changes, and leaves for later those that do not fit.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +10,7 @@ use embergrid_types::NodeId;
 
 use super::{LeaderEnv, placement_index::is_being_handed_over};
 
-/// The fills and hand-overs of each node.
+/// The number of transfers that each node sends and receives, and the limit for either number.
 pub(super) struct TransferBudget {
     outgoing: BTreeMap<NodeId, usize>,
     incoming: BTreeMap<NodeId, usize>,
@@ -23,14 +27,21 @@ impl TransferBudget {
             incoming: BTreeMap::new(),
             max: env.settings.fills_per_node,
         };
+
         for configuration in catalog.configurations() {
-            let Some(primary) = configuration.primary_node().filter(|node| catalog.is_up(*node)) else {
+            let Some(primary) = configuration.primary_node() else { continue };
+            if !catalog.is_up(primary) {
                 continue;
-            };
-            configuration.learners.iter().for_each(|learner| budget.add(primary, learner.node));
-            let successor =
-                configuration.successor_node().filter(|_| is_being_handed_over(catalog, configuration));
-            successor.into_iter().for_each(|node| budget.add(primary, node));
+            }
+
+            for learner in &configuration.learners {
+                budget.add(primary, learner.node);
+            }
+            if let Some(successor) = configuration.successor_node()
+                && is_being_handed_over(catalog, configuration)
+            {
+                budget.add(primary, successor);
+            }
         }
         budget
     }
@@ -42,11 +53,13 @@ impl TransferBudget {
 
     /// Takes one more transfer from the budgets of both nodes, if they have any left.
     pub(super) fn take(&mut self, from: NodeId, to: NodeId) -> bool {
-        let count = |side: &BTreeMap<NodeId, usize>, node| side.get(&node).copied().unwrap_or_default();
-        let fits = count(&self.outgoing, from) < self.max && count(&self.incoming, to) < self.max;
-        if fits {
-            self.add(from, to);
+        let sending = self.outgoing.get(&from).copied().unwrap_or_default();
+        let receiving = self.incoming.get(&to).copied().unwrap_or_default();
+        if sending >= self.max || receiving >= self.max {
+            return false;
         }
-        fits
+
+        self.add(from, to);
+        true
     }
 }

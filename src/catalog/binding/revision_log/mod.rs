@@ -1,5 +1,9 @@
-//! The revisions of each binding. They outlive the binding, so that its map never has two revisions of one
-//! number.
+//! The history of each binding.
+//!
+//! Every change of a binding's definition or of its model version makes a numbered *revision*. The log keeps
+//! old revisions for rollbacks, and to explain the stored rows that name them. Revisions outlive their
+//! binding, so that its map never has two revisions of one number. [`retention`] decides when they are
+//! forgotten.
 //!
 //! A revision belongs to its map: the limits hold for each map, and nothing that happens on another map
 //! removes it. Only the numbers continue over all maps that a name has had, because rollouts and shadows
@@ -39,7 +43,7 @@ pub(crate) struct Revision {
     quantities: BTreeMap<String, Quantity>,
     /// Whether its model was deleted. Another one may have taken the name.
     is_orphaned: bool,
-    /// About its size as JSON.
+    /// The approximate size of the revision as JSON, in bytes.
     bytes: usize,
     event: Event,
 }
@@ -63,14 +67,16 @@ impl RevisionBatch {
         batches.into_values().collect()
     }
 
-    /// Adds the revisions to the logs, under new ids if one map is `restored`. A number that another map has
-    /// taken since the restore began stays that map's.
+    /// Adds the revisions to the logs, under new ids if a single map is `restored`. A revision is skipped if
+    /// another map has taken its number since the restore began.
     pub(crate) fn add_to(&self, logs: &mut RevisionLogs, restored: Option<&RestoredMap>) {
         for (name, number, revision) in &self.0 {
             let mut revision = Revision::clone(revision);
             if let Some(restored) = restored {
-                (revision.id, revision.map) = (restored.binding(revision.id), restored.map(revision.map));
+                revision.id = restored.binding(revision.id);
+                revision.map = restored.map(revision.map);
             }
+
             let log = logs.entry(name.clone()).or_default();
             if log.get(number).is_none_or(|present| present.map == revision.map) {
                 log.insert(*number, Arc::new(revision));
@@ -87,7 +93,7 @@ pub(crate) struct Event {
     pub(crate) rolled_back_by: Option<Actor>,
 }
 
-/// The origin of a rollback.
+/// The initiator of a rollback: a user, or a guard of the rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Actor {
@@ -118,11 +124,11 @@ impl Revision {
 
     /// The revision's model version, unless the model was deleted.
     pub(crate) fn live_model(&self) -> Option<(&str, u32)> {
-        self.model().filter(|_| !self.is_orphaned)
+        if self.is_orphaned { None } else { self.model() }
     }
 
     fn model(&self) -> Option<(&str, u32)> {
-        self.spec.model_name().zip(self.model_version)
+        Some((self.spec.model_name()?, self.model_version?))
     }
 }
 
@@ -132,6 +138,7 @@ pub(crate) fn record(catalog: &mut Catalog, binding: &Binding, event: Event) {
     let mut revision =
         Revision { id, map, spec, model_version, quantities, is_orphaned: false, bytes: 0, event };
     revision.bytes = Json::of(&revision).to_string().len();
+
     let revisions = Arc::make_mut(&mut catalog.stored.revision_logs).entry(binding.name.clone()).or_default();
     revisions.insert(binding.revision, Arc::new(revision));
 }
@@ -141,13 +148,15 @@ pub(crate) fn record_new(catalog: &mut Catalog, at: Timestamp) -> BTreeSet<MapId
     let is_new = |binding: &&Arc<Binding>| catalog.revision(&binding.name, binding.revision).is_none();
     let new: Vec<_> = catalog.bindings().filter(is_new).cloned().collect();
     for binding in &new {
+        // If the spec is unchanged, the revision can only come from a new version behind its alias.
         let has_moved = catalog.previous(binding).is_some_and(|previous| previous.spec == binding.spec);
-        record(catalog, binding, Event::new(at, if has_moved { "its alias was moved" } else { "applied" }));
+        let text = if has_moved { "its alias was moved" } else { "applied" };
+        record(catalog, binding, Event::new(at, text));
     }
     new.iter().map(|binding| binding.map).collect()
 }
 
-/// Notes that a model was deleted.
+/// Marks the revisions of a deleted model, so that they do not resolve to a later model of the same name.
 pub(crate) fn orphan(catalog: &mut Catalog, model: &str) {
     let all = Arc::make_mut(&mut catalog.stored.revision_logs).values_mut().flat_map(BTreeMap::values_mut);
     for revision in all.filter(|revision| revision.spec.model_name() == Some(model)) {
@@ -160,6 +169,12 @@ impl Catalog {
         self.stored.revision_logs.get(name)?.get(&number).map(Arc::as_ref)
     }
 
+    /// The revisions of all bindings.
+    fn all_revisions(&self) -> impl Iterator<Item = &Arc<Revision>> {
+        self.stored.revision_logs.values().flat_map(BTreeMap::values)
+    }
+
+    /// The revision that a rollback of this binding returns to.
     fn previous(&self, binding: &Binding) -> Option<&Revision> {
         self.revision(&binding.name, binding.previous?)
     }
@@ -186,14 +201,19 @@ impl Catalog {
             Error::not_found(format!("the binding `{name}` has no revision {number}"))
                 .hint(format!("`embergrid binding revisions {name}` shows those that are kept"))
         })?;
-        let version = revision.model().map(|(model, version)| {
-            self.model_version(model, version).ok().filter(|_| !revision.is_orphaned).ok_or_else(|| {
-                Error::not_found(format!(
-                    "{model}@{version}, the model of revision {number} of `{name}`, was removed"
-                ))
-            })
-        });
-        let version = version.transpose()?.map(Arc::as_ref);
+
+        let version = match revision.model() {
+            None => None,
+            Some((model, version)) => match self.model_version(model, version) {
+                Ok(found) if !revision.is_orphaned => Some(found.as_ref()),
+                _ => {
+                    return Err(Error::not_found(format!(
+                        "{model}@{version}, the model of revision {number} of `{name}`, was removed"
+                    )));
+                }
+            },
+        };
+
         let file = BindingFile { name: name.to_owned(), spec: revision.spec.clone() };
         let binding = Binding::new(revision.id, file, revision.map, revision.quantities.clone(), version);
         Ok(Binding { revision: number, ..binding })
@@ -201,68 +221,73 @@ impl Catalog {
 
     /// The name of the binding that has had a revision with this id and number.
     pub fn name_of_revision(&self, id: BindingId, number: u32) -> Option<&str> {
-        let mut logs = self.stored.revision_logs.iter();
-        logs.find(|(_, log)| log.get(&number).is_some_and(|revision| revision.id == id))
-            .map(|(name, _)| name.as_str())
+        for (name, log) in self.stored.revision_logs.iter() {
+            if log.get(&number).is_some_and(|revision| revision.id == id) {
+                return Some(name.as_str());
+            }
+        }
+        None
     }
 
     /// A warning if logged revisions have scored with a model version that is removed. It names none of them:
     /// the user who removes a model may not see its bindings.
     pub fn model_removal_warning(&self, model: &str, version: u32) -> Option<String> {
-        let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
-        all.filter_map(|revision| revision.live_model()).any(|scorer| scorer == (model, version)).then(|| {
+        let has_scored = self.all_revisions().any(|revision| revision.live_model() == Some((model, version)));
+        if !has_scored {
+            return None;
+        }
+        Some(
             "rows that it has scored keep their scores and stored reasons, but can no longer be explained"
-                .to_owned()
-        })
+                .to_owned(),
+        )
     }
 
     /// Whether a logged revision has stored its outcomes in this column of a map.
     pub fn has_decided_into(&self, map: MapId, column: &str) -> bool {
-        let mut revisions = self
-            .stored
-            .revision_logs
-            .values()
-            .flat_map(BTreeMap::values)
-            .filter(|revision| revision.map == map);
-        revisions
-            .any(|revision| revision.spec.decision.as_ref().is_some_and(|decision| decision.column == column))
+        self.all_revisions()
+            .filter(|revision| revision.map == map)
+            .filter_map(|revision| revision.spec.decision.as_ref())
+            .any(|decision| decision.column == column)
     }
 
-    /// About the size of all revision logs, in bytes.
+    /// The approximate size of all revision logs, in bytes.
     pub fn revision_bytes(&self) -> usize {
-        self.stored.revision_logs.values().flat_map(BTreeMap::values).map(|revision| revision.bytes).sum()
+        self.all_revisions().map(|revision| revision.bytes).sum()
     }
 
     /// The map of each revision under a binding's name, from the newest. The binding's present map comes
     /// first: after the restore of a map, another may have later revisions.
     pub fn maps_of_revisions(&self, name: &str) -> impl Iterator<Item = &Arc<Map>> {
-        let all = self.stored.revision_logs.get(name).into_iter().flat_map(|all| all.values().rev());
         let present = self.stored.bindings.get(name).map(|binding| binding.map);
-        present
-            .into_iter()
-            .chain(all.map(|revision| revision.map))
-            .filter_map(|map| self.stored.maps.get(&map))
+        let newest_first = self.stored.revision_logs.get(name).into_iter().flat_map(|log| log.values().rev());
+        let ids = present.into_iter().chain(newest_first.map(|revision| revision.map));
+        ids.filter_map(|id| self.stored.maps.get(&id))
     }
 
     /// The revisions of a map's binding, which may have been deleted.
     pub fn revision_log(&self, map: MapId, name: &str) -> RevisionLog {
         let live = self.stored.bindings.get(name).filter(|binding| binding.map == map);
-        let report = |(&number, revision): (&u32, &Arc<Revision>)| RevisionReport {
-            revision: number,
-            state: match live {
+        let log = self.stored.revision_logs.get(name).into_iter().flatten();
+
+        let mut revisions = Vec::new();
+        for (&number, revision) in log.filter(|(_, revision)| revision.map == map) {
+            let state = match live {
                 _ if revision.event.rolled_back_by.is_some() => RevisionState::RolledBack,
                 Some(binding) if number == binding.revision => RevisionState::Stable,
                 Some(binding) if number == binding.newest_revision() => RevisionState::Candidate,
                 Some(binding) if Some(number) == binding.previous => RevisionState::Previous,
                 _ => RevisionState::Replaced,
-            },
-            model: revision.model().map(|(name, version)| format!("{name}@{version}")),
-            at: revision.event.at.to_string(),
-            event: revision.event.text.clone(),
-            spec: Json::of(&revision.spec),
-        };
-        let all = self.stored.revision_logs.get(name).into_iter().flatten();
-        RevisionLog { revisions: all.filter(|(_, revision)| revision.map == map).map(report).collect() }
+            };
+            revisions.push(RevisionReport {
+                revision: number,
+                state,
+                model: revision.model().map(|(name, version)| format!("{name}@{version}")),
+                at: revision.event.at.to_string(),
+                event: revision.event.text.clone(),
+                spec: Json::of(&revision.spec),
+            });
+        }
+        RevisionLog { revisions }
     }
 
     /// The last time at which a guard has rolled back a candidate of this binding.

@@ -1,4 +1,7 @@
-//! Retention of revisions, by mark and sweep.
+//! Retention of the revisions of bindings, by mark and sweep.
+//!
+//! A stored row names the revisions that have scored and decided it, and can be explained only while the log
+//! has them. But every node holds the log in memory, so it must stay small.
 //!
 //! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row
 //! that names it. A log that is full of named revisions takes no new one, except by a rollback, or by a
@@ -24,7 +27,7 @@ use crate::{
 pub enum RevisionRef {
     /// The lineage of a score.
     Score(BindingId, u32),
-    /// The mark of owed reasons. A job may have moved it to the score of another definition.
+    /// The flag that says that reasons are owed. A job may have moved it to the score of another definition.
     OwedReasons(u32),
     /// The rule or the reasons in the column of this index.
     Column(usize, u32),
@@ -67,25 +70,34 @@ impl Unused<'_> {
 fn unused(catalog: &Catalog) -> Vec<Unused<'_>> {
     let mut unused = Vec::new();
     for (name, revisions) in catalog.stored.revision_logs.iter() {
+        // The newest revision covers a candidate. A deleted binding has no revision in use.
         let newest = revisions.keys().next_back().copied();
         let binding = catalog.stored.bindings.get(name);
-        let in_use = binding.map_or([None; 3], |binding| [Some(binding.revision), binding.previous, newest]);
+        let in_use = match binding {
+            Some(binding) => [Some(binding.revision), binding.previous, newest],
+            None => [None; 3],
+        };
         let (used, others): (Vec<_>, Vec<_>) =
             revisions.iter().rev().partition(|(number, _)| in_use.contains(&Some(**number)));
+
+        // A name may have had several maps, and its revisions are ranked for each of them.
         let mut counts = BTreeMap::<MapId, usize>::new();
-        used.iter().for_each(|(_, revision)| *counts.entry(revision.map).or_default() += 1);
+        for (_, revision) in used {
+            *counts.entry(revision.map).or_default() += 1;
+        }
         for (number, revision) in others {
             let rank = counts.entry(revision.map).or_default();
             *rank += 1;
             unused.push(Unused { rank: *rank, name, number: *number, revision, total_bytes: 0 });
         }
     }
-    unused.sort_unstable_by_key(|one| (one.rank, one.name, one.number));
+    unused.sort_unstable_by_key(|entry| (entry.rank, entry.name, entry.number));
+
     let mut totals = BTreeMap::<MapId, usize>::new();
-    for one in &mut unused {
-        let total = totals.entry(one.revision.map).or_default();
-        *total = total.saturating_add(one.revision.bytes);
-        one.total_bytes = *total;
+    for entry in &mut unused {
+        let total = totals.entry(entry.revision.map).or_default();
+        *total = total.saturating_add(entry.revision.bytes);
+        entry.total_bytes = *total;
     }
     unused
 }
@@ -93,9 +105,10 @@ fn unused(catalog: &Catalog) -> Vec<Unused<'_>> {
 /// Removes the unused revisions that `selects` accepts. Returns whether there were any.
 fn remove(catalog: &mut Catalog, selects: &dyn Fn(&Unused<'_>) -> bool) -> bool {
     let selected = unused(catalog).into_iter().filter(selects);
-    let keys: Vec<_> = selected.map(|one| (one.name.to_owned(), one.number)).collect();
-    let logs = Arc::make_mut(&mut catalog.stored.revision_logs);
+    let keys: Vec<_> = selected.map(|entry| (entry.name.to_owned(), entry.number)).collect();
     let is_changed = !keys.is_empty();
+
+    let logs = Arc::make_mut(&mut catalog.stored.revision_logs);
     for (name, number) in keys {
         logs.entry(name).or_default().remove(&number);
     }
@@ -114,13 +127,15 @@ pub(crate) fn trim(catalog: &mut Catalog) {
 
 /// Forgets the oldest revisions of these maps beyond the limit, even if rows name them.
 pub(crate) fn evict(catalog: &mut Catalog, maps: &BTreeSet<MapId>) {
-    remove(catalog, &|one| maps.contains(&one.revision.map) && one.is_beyond_limit());
+    remove(catalog, &|entry| maps.contains(&entry.revision.map) && entry.is_beyond_limit());
 }
 
 /// Forgets those of these revisions that are still surplus. Returns whether there were any.
 pub(crate) fn forget(catalog: &mut Catalog, map: MapId, revisions: &BTreeSet<(String, u32)>) -> bool {
-    remove(catalog, &|one| {
-        one.revision.map == map && one.is_surplus() && revisions.contains(&(one.name.to_owned(), one.number))
+    remove(catalog, &|entry| {
+        entry.revision.map == map
+            && entry.is_surplus()
+            && revisions.contains(&(entry.name.to_owned(), entry.number))
     })
 }
 
@@ -128,42 +143,59 @@ impl Catalog {
     /// The surplus revisions by map. There are none during a restore, whose rows are yet to come.
     pub fn surplus_revisions(&self) -> BTreeMap<MapId, Vec<SurplusRevision>> {
         let mut by_map = BTreeMap::<MapId, Vec<SurplusRevision>>::new();
-        let surplus = unused(self).into_iter().filter(|one| one.is_surplus() && self.restoring.is_none());
-        for Unused { name, number, revision: Revision { id, map, spec, .. }, .. } in surplus {
-            let schema = self.map_by_id(*map).and_then(|map| map.schema());
-            let rule = spec.decision.as_ref().and_then(|decision| decision.rule_column.as_ref());
-            let reasons = spec.reasons.as_ref().map(|reasons| &reasons.column);
-            let columns = rule.into_iter().chain(reasons).filter_map(|column| schema?.require(column).ok());
-            let mut refs = vec![RevisionRef::Score(*id, number), RevisionRef::OwedReasons(number)];
-            refs.extend(columns.map(|at| RevisionRef::Column(at, number)));
-            by_map.entry(*map).or_default().push(SurplusRevision { binding: name.to_owned(), number, refs });
+        if self.restoring.is_some() {
+            return by_map;
+        }
+
+        for Unused { name, number, revision, .. } in unused(self).into_iter().filter(Unused::is_surplus) {
+            let mut refs = vec![RevisionRef::Score(revision.id, number), RevisionRef::OwedReasons(number)];
+
+            // A row also names a revision in the columns that hold its rule and its reasons.
+            if let Some(schema) = self.map_by_id(revision.map).and_then(|map| map.schema()) {
+                let rule = revision.spec.decision.as_ref().and_then(|decision| decision.rule_column.as_ref());
+                let reasons = revision.spec.reasons.as_ref().map(|reasons| &reasons.column);
+                for column in [rule, reasons].into_iter().flatten() {
+                    if let Ok(index) = schema.require(column) {
+                        refs.push(RevisionRef::Column(index, number));
+                    }
+                }
+            }
+
+            let surplus = SurplusRevision { binding: name.to_owned(), number, refs };
+            by_map.entry(revision.map).or_default().push(surplus);
         }
         by_map
     }
 
     /// Whether the unused revisions of a map exceed their limit.
     pub fn is_revision_log_full(&self, map: MapId) -> bool {
-        unused(self).iter().any(|one| one.revision.map == map && one.is_beyond_limit())
+        unused(self).iter().any(|entry| entry.revision.map == map && entry.is_beyond_limit())
     }
 
     /// Refuses a change that adds a revision to a full log.
     pub fn check_room_for_revisions(&self, after: &Catalog) -> Result<()> {
         let is_new = |binding: &Binding| self.revision(&binding.name, binding.newest_revision()).is_none();
-        match after.bindings().find(|binding| is_new(binding) && self.is_revision_log_full(binding.map)) {
-            Some(_) => Err(Error::conflict(format!(
-                "this change adds a revision to a map whose revisions take over {} MiB, the limit", MAX_REVISION_LOG_BYTES >> 20
-            ))
-            .hint("remove the rows that name old ones and wait ten minutes; or save them with `embergrid --json binding revisions`, and \
-                   apply a changed binding with `--force` (in the APIs, `force`), which forgets the oldest. \
-                   `embergrid binding rollback` works even now")),
-            None => Ok(()),
+        let overflows =
+            after.bindings().any(|binding| is_new(binding) && self.is_revision_log_full(binding.map));
+        if !overflows {
+            return Ok(());
         }
+
+        Err(Error::conflict(format!(
+            "this change adds a revision to a map whose revisions take over {} MiB, the limit",
+            MAX_REVISION_LOG_BYTES >> 20
+        ))
+        .hint(
+            "remove the rows that name old ones and wait ten minutes; or save them with \
+             `embergrid --json binding revisions`, and apply a changed binding with `--force` \
+             (in the APIs, `force`), which forgets the oldest. `embergrid binding rollback` works even now",
+        ))
     }
 
     /// The number of revisions of these maps that were evicted since `before`.
     fn evicted_since(&self, before: &Catalog, maps: &[MapId]) -> usize {
-        let is_evicted = |one: &&Unused<'_>| {
-            maps.contains(&one.revision.map) && self.revision(one.name, one.number).is_none()
+        let is_evicted = |entry: &&Unused<'_>| {
+            maps.contains(&entry.revision.map) && self.revision(entry.name, entry.number).is_none()
         };
         unused(before).iter().filter(is_evicted).count()
     }
@@ -178,10 +210,15 @@ impl Catalog {
                     .is_ok_and(|old| old.spec == binding.spec && old.revision != binding.revision)
         };
         let maps: Vec<MapId> = self.bindings().filter(has_followed).map(|binding| binding.map).collect();
+
         let evicted = self.evicted_since(before, &maps);
-        (evicted > 0).then(|| {
-            format!("warning: this forgets {evicted} of the oldest revisions of the maps that it scores, although rows may name them")
-        })
+        if evicted == 0 {
+            return None;
+        }
+        Some(format!(
+            "warning: this forgets {evicted} of the oldest revisions of the maps that it scores, \
+             although rows may name them"
+        ))
     }
 
     /// A warning if a change since `before` has evicted revisions of a map, or if they take over three
@@ -190,18 +227,23 @@ impl Catalog {
         let evicted = self.evicted_since(before, &[map]);
         if evicted > 0 {
             return Some(format!(
-                "warning: this forgets {evicted} of the oldest revisions of its map, although rows may name them"
+                "warning: this forgets {evicted} of the oldest revisions of its map, \
+                 although rows may name them"
             ));
         }
-        let all = self.stored.revision_logs.values().flat_map(BTreeMap::values);
-        let bytes: usize = all.filter(|revision| revision.map == map).map(|revision| revision.bytes).sum();
+
+        let of_map = self.all_revisions().filter(|revision| revision.map == map);
+        let bytes: usize = of_map.map(|revision| revision.bytes).sum();
+        if bytes <= MAX_REVISION_LOG_BYTES / 4 * 3 {
+            return None;
+        }
+
         let taken = bytes >> 20;
         let limit = MAX_REVISION_LOG_BYTES >> 20;
-        (bytes > MAX_REVISION_LOG_BYTES / 4 * 3).then(|| {
-            format!(
-                "warning: the revisions of its map take {taken} MiB, and beyond {limit} MiB a new one needs `--force`, which forgets the \
-                 oldest: save them with `embergrid --json binding revisions`, or remove old rows"
-            )
-        })
+        Some(format!(
+            "warning: the revisions of its map take {taken} MiB, and beyond {limit} MiB a new one needs \
+             `--force`, which forgets the oldest: save them with `embergrid --json binding revisions`, \
+             or remove old rows"
+        ))
     }
 }

@@ -1,4 +1,15 @@
-//! The guards of a rollout: from the counts of a step to its verdict (protocol rule 81).
+//! The guards of a rollout, which decide whether a candidate revision advances or is rolled back (protocol
+//! rule 81).
+//!
+//! A guarded rollout gives its candidate more traffic in *steps*. During a step, the nodes compare the
+//! candidate with the stable revision on live writes, and count the results in [`GuardCounts`]. The control
+//! leader sums the counts and calls [`Candidate::judge`].
+//!
+//! A *guard* is a limit on a share of rows, such as those on which the candidate fails. The counts are a
+//! sample, so a share above its limit is a violation only if its whole confidence interval is above the
+//! limit. Otherwise the step waits for more rows. One violated guard rolls the candidate back. The step
+//! passes when all guards are met, enough rows were compared, and its *hold*, the least duration of a step,
+//! is over.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -70,8 +81,8 @@ impl GuardCounts {
         self.outcomes.entry((column.to_owned(), outcome.to_owned())).or_default()
     }
 
-    /// The guards that have rows to judge by, and those of the outcomes that either revision names but no row
-    /// has got.
+    /// Evaluates the guards that have rows to judge by. An outcome that either revision names has a guard
+    /// even if no row has got it.
     fn guards(&self, plan: &RolloutSpec, candidate: &Candidate) -> Vec<Guard> {
         let mut shares = vec![
             Guard::share("failed", self.failed, self.compared, plan.max_failed),
@@ -79,20 +90,27 @@ impl GuardCounts {
             Guard::share("failed when serving", self.served_failed, self.served, plan.max_failed),
             Guard::share("late", self.late, self.served, plan.max_late),
         ];
-        shares.extend(plan.max_added.iter().map(|(outcome, limit)| {
+        for (outcome, limit) in &plan.max_added {
             let hits = self.added.get(outcome).copied().unwrap_or_default();
-            Guard::share(&format!("added {outcome}"), hits, self.compared, *limit)
-        }));
+            shares.push(Guard::share(&format!("added {outcome}"), hits, self.compared, *limit));
+        }
         let mut guards: Vec<Guard> = shares.into_iter().flatten().collect();
+
         let mut outcomes = self.outcomes.clone();
         if let Some(decision) = &candidate.binding.spec.decision {
             for outcome in candidate.binding.outcomes().union(&candidate.abolished) {
                 outcomes.entry((decision.column.clone(), outcome.clone())).or_default();
             }
         }
-        for ((column, outcome), rows) in outcomes.iter().filter(|((_, it), _)| !plan.exempt.contains(it)) {
+
+        for ((column, outcome), rows) in &outcomes {
+            if plan.exempt.contains(outcome) {
+                continue;
+            }
+
             let mut guard = Guard::outcome(&format!("{column} = {outcome}"), *rows, self.compared, plan);
-            // No number of rows without an outcome shows that it can be abolished.
+            // Suppose the candidate has lost the only rule for `block`, and no row has been blocked yet.
+            // However many such rows there are, they do not show that the outcome is dispensable.
             if rows.totals() == [0, 0] && candidate.abolished.contains(outcome) {
                 guard.finding = Finding::Open;
                 guard.figures.push_str(", and the candidate has no rule for it");
@@ -103,9 +121,10 @@ impl GuardCounts {
     }
 }
 
-/// What the counts say about a limit.
+/// The conclusion that the counts allow about a limit, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Finding {
+    /// The observed share is within the limit.
     Met,
     /// More rows are needed.
     Open,
@@ -129,16 +148,21 @@ impl Finding {
 /// A limit, and its finding.
 struct Guard {
     finding: Finding,
-    /// The counts and the limit, as the revision log shows them.
+    /// The counts, as the revision log shows them.
     figures: String,
+    /// The limit, which is shown after the counts unless it is met.
     setting: String,
 }
 
 impl Guard {
-    /// None without rows.
+    /// The guard for `hits` among `rows`. `None` if there are no rows to judge by.
     fn share(name: &str, hits: u64, rows: u64, limit: Share) -> Option<Self> {
+        if rows == 0 {
+            return None;
+        }
+
         let limit = f64::from(limit);
-        (rows > 0).then(|| Guard {
+        Some(Guard {
             finding: Finding::of(hits, rows, limit),
             figures: format!("{name} {hits} of {rows}"),
             setting: format!("limit {limit}"),
@@ -155,17 +179,21 @@ impl Guard {
         let [stable, candidate] = rows.totals();
         let limit = ratio / (ratio + 1.0);
         let larger = stable.max(candidate);
+        let of_totals = Finding::of(larger, stable + candidate, limit);
+        let of_losses = Finding::of(rows.lost, stable, limit);
+
         let multiples = compared / plan.min_rows.max(1);
-        let finding = match Finding::of(larger, stable + candidate, limit)
-            .max(Finding::of(rows.lost, stable, limit))
-        {
+        let finding = match of_totals.max(of_losses) {
+            // A rare outcome meets the limit merely by having few rows, so the step waits for evidence at
+            // first.
             Finding::Met if multiples < PATIENCE && !rows.is_surely_within(ratio) => Finding::Open,
-            // An outcome that vanishes is never negligible.
+            // Later it stops waiting for a negligible outcome. One that vanishes is never negligible.
             Finding::Open if multiples >= PATIENCE && larger <= multiples / NEGLIGIBLE && candidate > 0 => {
                 Finding::Met
             }
             finding => finding,
         };
+
         let figures = match larger {
             0 => format!("{name} never seen"),
             _ => format!("{name} from {stable} to {candidate} rows with {} in common", rows.kept),
@@ -185,7 +213,10 @@ impl Guard {
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.figures)?;
-        if self.finding == Finding::Met { Ok(()) } else { write!(f, " ({})", self.setting) }
+        if self.finding != Finding::Met {
+            write!(f, " ({})", self.setting)?;
+        }
+        Ok(())
     }
 }
 
@@ -200,7 +231,7 @@ fn wilson_lower_bound(hits: u64, rows: u64) -> f64 {
 /// The result of judging a step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GuardVerdict {
-    /// The step goes on, and waits for this.
+    /// The step goes on. The text tells the user what it waits for.
     Wait(String),
     /// The step ends by this command.
     End(RolloutCommand),
@@ -215,9 +246,11 @@ impl Candidate {
         let figures = |is_shown: fn(&Guard) -> bool| {
             guards.iter().filter(|guard| is_shown(guard)).map(Guard::to_string).collect::<Vec<_>>().join(", ")
         };
+
         if guards.iter().any(Guard::is_violated) {
             return Some(self.end(false, figures(Guard::is_violated), now));
         }
+
         let needs_rows = !Mutant::AdvancesWithoutRows.is_on();
         let awaited = if !is_complete {
             "the counts of all nodes that lead partitions".to_owned()
@@ -245,6 +278,7 @@ impl Candidate {
         self.plan.as_ref()?.hold_ms().ok()
     }
 
+    /// Whether the step has lasted for this many holds.
     fn has_lasted(&self, holds: i64, now: Timestamp) -> bool {
         self.hold_ms().is_some_and(|hold_ms| now.0.saturating_sub(self.since.0) >= holds * hold_ms)
     }

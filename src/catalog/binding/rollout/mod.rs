@@ -1,5 +1,9 @@
-//! Rollouts: a candidate revision is tried beside the stable one, and then promoted or rolled back (protocol
-//! rules 80 and 81).
+//! Rollouts: a candidate revision of a binding is tried beside the stable one, and then promoted or rolled
+//! back (protocol rules 80 and 81).
+//!
+//! As a *shadow*, the [`Candidate`] is only compared with the stable revision, and serves no row. As a
+//! *canary*, it serves a percentage of the entities. Every change is a [`RolloutCommand`], which comes from a
+//! user or from the [`guard`]s that judge each step.
 
 pub(crate) mod guard;
 pub(crate) mod outcome;
@@ -23,7 +27,8 @@ pub struct Candidate {
     pub binding: Arc<Binding>,
     /// The outcomes that the rules of the stable revision have, and its own lack.
     pub abolished: BTreeSet<String>,
-    /// Rises with every change of the fields below. Guards count the rows of one step.
+    /// The number of the step, which rises with every change of the fields below. Guards count the rows of
+    /// one step.
     pub step: u32,
     /// The part of the entities that it serves.
     pub percent: Percent,
@@ -120,10 +125,13 @@ impl Binding {
         let without_rules = |binding: &Binding| {
             let mut spec = binding.pinned_spec();
             let decision = spec.decision.as_mut()?;
-            (decision.rules, decision.otherwise, decision.fallback) = Default::default();
+            decision.rules = Default::default();
+            decision.otherwise = Default::default();
+            decision.fallback = Default::default();
             Some(spec)
         };
-        without_rules(self).is_some_and(|own| Some(own) == without_rules(other))
+        let Some(own) = without_rules(self) else { return false };
+        without_rules(other) == Some(own)
     }
 
     /// The command for a user's request, which fails if another revision has come or gone meanwhile.
@@ -174,25 +182,30 @@ impl Catalog {
     /// A warning for each alias of a model that has moved since `before`, and that a binding followed until
     /// it was pinned. It does not name the binding, for which the user may have no grant.
     pub fn unfollowed_moves(&self, before: &Catalog, model: &str) -> Vec<String> {
-        let left = self.bindings().filter_map(|binding| binding.left_alias.as_ref());
-        let moved = left
-            .filter(|alias| alias.name == model && before.resolve(alias).ok() != self.resolve(alias).ok());
+        let mut moved = BTreeSet::new();
+        for binding in self.bindings() {
+            if let Some(alias) = &binding.left_alias
+                && alias.name == model
+                && before.resolve(alias).ok() != self.resolve(alias).ok()
+            {
+                moved.insert(alias);
+            }
+        }
+
         let warning = |alias| {
             format!(
-                "a binding no longer follows `{alias}`, because a promotion or a rollback has pinned its version: \
-                 see `embergrid binding list`"
+                "a binding no longer follows `{alias}`, because a promotion or a rollback has pinned \
+                 its version: see `embergrid binding list`"
             )
         };
-        BTreeSet::from_iter(moved).into_iter().map(warning).collect()
+        moved.into_iter().map(warning).collect()
     }
 
     /// A copy of the catalog in which `candidate` has replaced the binding `stable`.
     pub fn with_promoted(&self, stable: &Binding, candidate: &Binding) -> Catalog {
+        let successor = stable.succeeded_by(candidate.clone());
         let mut promoted = self.clone();
-        promoted
-            .stored
-            .bindings
-            .insert(stable.name.clone(), Arc::new(stable.succeeded_by(candidate.clone())));
+        promoted.stored.bindings.insert(stable.name.clone(), Arc::new(successor));
         promoted
     }
 }

@@ -1,18 +1,21 @@
 //! The paired counts of one outcome in a step of a rollout.
+//!
+//! A rollout decides the same rows by the stable revision and by a candidate. For each outcome of the rules,
+//! such as `block`, its guards compare how often the two revisions give it.
 
 use serde::{Deserialize, Serialize};
 
 /// The quantile of the normal distribution for a two-sided interval of 95 %.
 const Z: f64 = 1.959_963_984_540_054;
 
-/// The rows that get an outcome.
+/// The numbers of rows that get an outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutcomeCounts {
-    /// From both revisions.
+    /// The rows that get it from both revisions.
     pub kept: u64,
-    /// Only from the stable revision.
+    /// The rows that get it only from the stable revision.
     pub lost: u64,
-    /// Only from the candidate.
+    /// The rows that get it only from the candidate.
     pub gained: u64,
 }
 
@@ -35,6 +38,7 @@ impl OutcomeCounts {
     pub(super) fn is_surely_within(self, limit: f64) -> bool {
         let [stable, candidate] = self.totals().map(|rows| rows as f64);
         let variance = (self.lost + self.gained + 1) as f64 / (stable * candidate);
-        variance.is_finite() && (candidate / stable).ln().abs() + Z * variance.sqrt() <= limit.ln()
+        let log_ratio = (candidate / stable).ln();
+        variance.is_finite() && log_ratio.abs() + Z * variance.sqrt() <= limit.ln()
     }
 }

@@ -152,7 +152,10 @@ fn what_is_missing_does_not_wait_for_roles_that_wait_for_it() {
     let partitions = (0..).map(PartitionId).zip(bench.catalog.configurations());
     let appointed = partitions.filter_map(|(partition, held)| {
         let is_theirs = held.primary_node() == Some(NodeId(2)) && held.replica_at(NodeId(4)).is_some();
-        let join = held.replica_at(NodeId(3)).filter(|_| is_theirs)?.join;
+        if !is_theirs {
+            return None;
+        }
+        let join = held.replica_at(NodeId(3))?.join;
         Some(held.change(partition, Step::Appoint { join }))
     });
     let appointed: Vec<ConfigurationChange> = appointed.take(8).collect();
