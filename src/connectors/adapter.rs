@@ -1,7 +1,9 @@
-//! Chooses the code for the system of a connection.
+//! Dispatches each operation of a connector to the module for its external system: files and S3, MQTT, Kafka
+//! or PostgreSQL. Kafka and PostgreSQL are optional features of the build.
 //!
-//! A *check* connects and refuses what cannot work, with the remedy, within a few seconds. It changes nothing
-//! in the other system.
+//! A *check* runs when a user applies a definition. Within a few seconds, it connects and refuses a
+//! definition that cannot work, with an error that names the remedy. It changes nothing in the external
+//! system.
 
 use std::sync::Arc;
 
@@ -38,11 +40,11 @@ pub(crate) async fn check_connection(options: &Arc<Options>, connection: &Connec
     }
 }
 
-/// The findings about a source that can work.
+/// The result of a source's check that has passed.
 pub(crate) struct Checked {
-    /// Its first records, as far as they can be read without consuming them.
+    /// The source's first records, as far as they can be read without consuming them.
     pub(crate) items: Vec<Item>,
-    /// A sign that it is not defined as intended.
+    /// A warning if the source works, but is probably not defined as its user intends.
     pub(crate) warning: Option<String>,
 }
 
@@ -53,7 +55,8 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
         ConnectionSpec::Mqtt(mqtt) => mqtt::check_source(source, mqtt, preview).await,
         #[cfg(feature = "kafka")]
         ConnectionSpec::Kafka(kafka) => {
-            kafka::check_source(source, kafka, preview).await.map(|items| Checked { items, warning: None })
+            let items = kafka::check_source(source, kafka, preview).await?;
+            Ok(Checked { items, warning: None })
         }
         #[cfg(feature = "postgres")]
         ConnectionSpec::Postgres(postgres) => postgres::check_source(source, postgres, preview).await,
@@ -62,7 +65,8 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
     }
 }
 
-/// Reads a source. `Ok` asks for a new attempt, without an error to show.
+/// Reads a source until it has to start again. `Ok` asks the supervisor for a new attempt, with no error to
+/// show.
 pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
     match &*task.definition.connection {
         ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => files::run_source(task).await,
@@ -76,7 +80,7 @@ pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
     }
 }
 
-/// The decoder of a source's dead letters.
+/// Creates the decoder with which a retry decodes a source's dead letters, the records that it has given up.
 pub(crate) async fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
     match &*source.connection {
         _ if source.entry.spec.encoding == Some(Encoding::Parquet) => parquet::retry_decoder(source),
@@ -91,12 +95,14 @@ pub(crate) async fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn R
     }
 }
 
-/// Whether the other system has to be watched also while a source is paused or has failed.
+/// Whether the external system must be watched even while a source is paused or has failed. PostgreSQL must,
+/// because it goes on keeping WAL for the source's replication slot.
 pub(crate) fn is_watched(connection: &ConnectionSpec) -> bool {
     matches!(connection, ConnectionSpec::Postgres(_))
 }
 
-/// Measures what the other system keeps for a source. Returns at once unless it [is watched](is_watched).
+/// Measures the data that the external system retains for a source. Returns at once unless the system
+/// [is watched](is_watched).
 #[cfg_attr(not(feature = "postgres"), allow(unused_variables, clippy::unused_async))]
 pub(crate) async fn watch_source(source: &SourceDefinition, status: &TaskStatus) {
     #[cfg(feature = "postgres")]
@@ -105,7 +111,8 @@ pub(crate) async fn watch_source(source: &SourceDefinition, status: &TaskStatus)
     }
 }
 
-/// Frees what the other system keeps for a source that was deleted: a replication slot, a session.
+/// Frees the state that the external system keeps for a deleted source: a replication slot or an MQTT
+/// session.
 pub(crate) async fn clean_up_source(source: &SourceDefinition) -> Result<()> {
     match &*source.connection {
         ConnectionSpec::Mqtt(mqtt) => mqtt::clean_up_source(source, mqtt).await,
@@ -127,8 +134,8 @@ pub(crate) async fn check_sink(sink: &SinkDefinition) -> Result<Option<String>> 
     }
 }
 
-/// Connects to the target of a sink, and creates what it needs there. A client that retries by itself says so
-/// in `status`.
+/// Connects to the target of a sink, and creates what the sink needs there. If the target's client retries by
+/// itself, it reports that in `status`.
 pub(crate) async fn open_target(
     sink: &SinkDefinition,
     status: &Arc<TaskStatus>,
@@ -143,7 +150,8 @@ pub(crate) async fn open_target(
     }
 }
 
-/// The catalog refuses such connectors, and places none on a node that lacks their feature.
+/// The error for an operation that this build lacks. It is a fallback: the catalog refuses unsupported
+/// connectors, and places none on a node that was built without their feature.
 fn unsupported(connection: &ConnectionSpec) -> Error {
     Error::invalid(format!(
         "this build cannot do that with a connection of type `{}`",

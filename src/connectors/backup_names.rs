@@ -1,14 +1,18 @@
 //! PURE: the names of scheduled backups, and the choice of those to delete (protocol rule 103).
+//!
+//! Several clusters and schedules may write their backups into one directory. A name therefore carries the
+//! backup's time and a hash of its owner, so that each schedule can find its own old backups, and delete no
+//! others.
 
 use embergrid_types::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time. The suffix
 /// is a hash of the owner: the cluster and the schedule.
-pub(crate) fn name(at: Timestamp, cluster: u64, schedule: &str) -> String {
+pub(crate) fn name(time: Timestamp, cluster: u64, schedule: &str) -> String {
     let owner = xxh3_64_with_seed(schedule.as_bytes(), cluster) >> 32;
-    let second = Timestamp(at.0 - at.0.rem_euclid(1_000)).to_string().replace(['-', ':', 'Z'], "");
-    format!("{second}.{:03}Z-{owner:08x}", at.0.rem_euclid(1_000))
+    let second = Timestamp(time.0 - time.0.rem_euclid(1_000)).to_string().replace(['-', ':', 'Z'], "");
+    format!("{second}.{:03}Z-{owner:08x}", time.0.rem_euclid(1_000))
 }
 
 /// Whether a name has the form of a [`name`].
@@ -16,16 +20,21 @@ pub(crate) fn is_name(name: &str) -> bool {
     owner_of(name).is_some()
 }
 
+/// The owner's hash in a backup's name. `None` if the name has another form.
 fn owner_of(name: &str) -> Option<&str> {
     let (time, owner) = name.split_once('-')?;
+    let is_hash = owner.len() == 8 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
+
+    // With every digit replaced by a zero, all valid times look the same.
     let form = time.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
-    let is_id = owner.len() == 8 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_id && form.eq(*b"00000000T000000.000Z")).then_some(owner)
+    (is_hash && form.eq(*b"00000000T000000.000Z")).then_some(owner)
 }
 
-/// The names in a directory that are earlier backups of the owner of the backup `newest`, from the newest on.
-/// Nothing else is ever deleted: not the backups of another owner, nor one that began later and may still be
-/// written.
+/// Selects from a directory's `names` the backups that have the same owner as `newest` and are older, sorted
+/// newest first.
+///
+/// Nothing else is ever deleted: neither the backups of another owner, nor one that began later and may still
+/// be being written.
 pub(crate) fn earlier(mut names: Vec<String>, newest: &str) -> Vec<String> {
     let Some(owner) = owner_of(newest) else { return Vec::new() };
     names.retain(|name| owner_of(name) == Some(owner) && name.as_str() < newest);

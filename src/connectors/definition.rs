@@ -1,4 +1,5 @@
-//! A connector together with everything that it refers to.
+//! The definition of a connector: its catalog entry together with its connection, its map and the node's
+//! options. Tasks and checks work from a definition, so they need not look these up in the catalog.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use embergrid_types::Result;
 
 use crate::{Options, decode::FieldWatch};
 
-/// A source or a sink as of one catalog, which for a check is the one that an apply would make.
+/// A source or a sink as of one version of the catalog. A check uses the version that the `apply` would
+/// produce.
 #[derive(Clone)]
 pub(crate) struct Definition<C> {
     pub(crate) entry: Arc<C>,
@@ -19,7 +21,7 @@ pub(crate) struct Definition<C> {
     pub(crate) cluster: u64,
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) partition_count: u16,
-    /// The fields that the decoders of a source have met.
+    /// Tracks the fields that the decoders of a source have seen, for the warnings in its status.
     pub(crate) watch: Arc<FieldWatch>,
 }
 
@@ -60,19 +62,19 @@ impl SourceDefinition {
         Self::resolve(source, &source.spec.connection, map, catalog, options)
     }
 
-    /// The mapping of its records to the columns of its map. Fails if `columns` does not fit the map, or if
-    /// the map is plain.
+    /// The mapping of the source's records to the columns of its map. Fails if the spec's `columns` do not
+    /// fit the map, or if the map is a plain one, which has no columns.
     pub(crate) fn mapping(&self) -> Result<Mapping> {
         Mapping::new(&self.entry.spec, &self.map, &self.watch)
     }
 
-    /// Whether the source's splits are merged by event time.
+    /// Whether the source's splits (its files or topic partitions) are merged by event time.
     pub(crate) fn merges(&self) -> bool {
         self.entry.merges(&self.map.map)
     }
 
-    /// Names its replication slot, consumer group or session: unique among all clusters, and of `[a-z0-9_]`
-    /// only.
+    /// The name of the source's replication slot, consumer group or session. It is unique among all clusters,
+    /// and consists of `[a-z0-9_]` only.
     pub(crate) fn external_name(&self) -> String {
         self.name_after(&self.entry.connector)
     }
@@ -88,7 +90,8 @@ impl SinkDefinition {
         Self::resolve(sink, &sink.spec.connection, map, catalog, options)
     }
 
-    /// Names its checkpoint in the target: unique among all clusters, and of `[a-z0-9_]` only.
+    /// The name of the sink's checkpoint in its target. It is unique among all clusters, and consists of
+    /// `[a-z0-9_]` only.
     pub(crate) fn external_name(&self) -> String {
         self.name_after(&self.entry.connector)
     }

@@ -1,13 +1,15 @@
-//! The reasons why a task ends.
+//! The errors that end a connector's task, classified by whether the supervisor may start the task again.
 
 use embergrid_types::Error;
 
-/// The failure of a task. That of a single record is a dead letter instead.
+/// The failure of a whole task. A single bad record is no fault: it is stored as a dead letter, and the task
+/// continues. A plain [`Error`] converts to a transient fault, so `?` leads to a restart.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// It may pass by itself, or once the other system is repaired: the task starts again after a pause.
+    /// The failure may pass by itself, or once the external system is repaired. The task restarts after a
+    /// backoff.
     Transient(Error),
-    /// Going on would lose or repeat data: the connector fails until a user decides.
+    /// Continuing would lose or repeat data. The connector stays failed until a user decides what to do.
     Fatal(Error),
 }
 
@@ -21,7 +23,9 @@ impl From<Error> for Fault {
 }
 
 impl From<Fault> for Error {
-    fn from((Fault::Transient(error) | Fault::Fatal(error)): Fault) -> Self {
-        error
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Transient(error) | Fault::Fatal(error) => error,
+        }
     }
 }

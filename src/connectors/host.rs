@@ -1,4 +1,9 @@
-//! The service's view of the connectors: probes, retries and task reports.
+//! Implements [`ConnectorHost`], through which the node's service reaches the connectors.
+//!
+//! The service uses it to run *probes* (one-off actions on an external system, such as the check of a
+//! definition before it is applied), to retry dead letters, and to get a report on each task of this node.
+//! Probes and retries run on the connectors' own threads. A background task samples the tasks' counters once
+//! a second, to compute their rates.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,18 +26,23 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::{
-    Connectors, Options, adapter, backups, dead_letters::retry, definition::Definition, preview,
-    supervisor::Shared, symptoms,
+    Connectors, Options, adapter, backups,
+    dead_letters::retry,
+    definition::{Definition, SourceDefinition},
+    preview,
+    supervisor::Shared,
+    symptoms,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The samples that a rate spans: five intervals.
+/// The number of samples that a rate spans. Six samples make five intervals.
 const RATE_SAMPLES: usize = 6;
 
 impl Connectors {
     /// The host to give to the node's service. Call it once: it starts the sampling of rates and lags.
     pub fn host(&self, grid: &Grid) -> Arc<dyn ConnectorHost> {
         let host = Arc::new(Host { shared: self.shared.clone(), rates: Mutex::default() });
+
         let sampled = host.clone();
         let grid = grid.clone();
         self.shared.runtime.spawn(async move {
@@ -51,21 +61,28 @@ struct Host {
 }
 
 impl Host {
-    /// Runs work on the connectors' threads. The set aborts it when the caller gives up.
+    /// Runs `work` on the connectors' threads. Dropping the returned future aborts it, because a `JoinSet`
+    /// aborts its tasks when it is dropped.
     fn spawn<T: Send + 'static>(&self, work: BoxFuture<'static, Result<T>>) -> BoxFuture<'static, Result<T>> {
         let mut task = JoinSet::new();
         task.spawn_on(work, &self.shared.runtime);
         Box::pin(async move {
-            let ended = task.join_next().await.and_then(|joined| joined.ok());
-            ended
-                .unwrap_or_else(|| Err(Error::internal("the request was aborted").hint("see the node's log")))
+            match task.join_next().await {
+                Some(Ok(result)) => result,
+                Some(Err(_)) | None => {
+                    Err(Error::internal("the request was aborted").hint("see the node's log"))
+                }
+            }
         })
     }
 
+    /// Updates the parts of each task's status that change with time: its lag, its recent shares and its
+    /// rate.
     fn sample(&self, now_us: u64) {
         let tasks = self.shared.tasks.lock().clone();
         let mut rates = self.rates.lock();
         rates.retain(|id, _| tasks.contains_key(id));
+
         for (id, status) in tasks {
             status.update(|observed| {
                 observed.age_lag(now_us);
@@ -84,7 +101,7 @@ impl fmt::Debug for Host {
 
 impl ConnectorHost for Host {
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>> {
-        self.spawn(run(self.shared.options.clone(), catalog, probe).boxed())
+        self.spawn(run_probe(self.shared.options.clone(), catalog, probe).boxed())
     }
 
     fn retry(
@@ -99,6 +116,7 @@ impl ConnectorHost for Host {
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport> {
         let tasks = self.shared.tasks.lock().clone();
         let rates = self.rates.lock();
+
         let reports = tasks.into_iter().map(|(id, status)| {
             let mut observed = status.observed();
             observed.follow_counts();
@@ -131,46 +149,71 @@ impl ConnectorHost for Host {
     }
 }
 
-async fn run(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Result<Vec<String>> {
+/// Runs a probe, and returns the lines to show to the user.
+async fn run_probe(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -> Result<Vec<String>> {
     let missing = || Error::not_found("it is not in the catalog");
-    // No view has the maps of a catalog that is not committed yet.
+    // The catalog may not be committed yet, in which case the node has not compiled its maps.
     let compile = |map: &str| MapView::compile(&catalog, catalog.map(map)?).map(Arc::new);
-    let warning_line = |warning: String| format!("warning: {warning}");
+
     match probe {
-        Probe::Connection(name) => adapter::check_connection(&options, catalog.connection(&name)?).await?,
+        Probe::Connection(name) => {
+            adapter::check_connection(&options, catalog.connection(&name)?).await?;
+            Ok(Vec::new())
+        }
         Probe::Source { name, preview } => {
             let source = catalog.sources().get(&name).ok_or_else(missing)?;
             let source = Definition::of_source(source, compile(&source.spec.map)?, &catalog, &options)?;
-            let adapter::Checked { items, warning } = adapter::check_source(&source, preview).await?;
-            let noticed = if preview > 0 { preview::warnings(&source, &items) } else { Vec::new() };
-            let lines =
-                items.into_iter().take(preview).flat_map(|item| preview::lines(&source.map.map, item));
-            let warnings = warning
-                .into_iter()
-                .chain(symptoms::collapsing_key(&source))
-                .chain(symptoms::filtered_changes(&source))
-                .chain(symptoms::local_times(&source));
-            let lines = symptoms::effect_of_deletes(&source).into_iter().chain(lines);
-            return Ok(lines.chain(warnings.chain(noticed).map(warning_line)).collect());
+            probe_source(&source, preview).await
         }
         Probe::Sink(name) => {
             let sink = catalog.sinks().get(&name).ok_or_else(missing)?;
             let sink = Definition::of_sink(sink, compile(&sink.spec.map)?, &catalog, &options)?;
-            return Ok(Vec::from_iter(adapter::check_sink(&sink).await?.map(warning_line)));
+            let warning = adapter::check_sink(&sink).await?;
+            Ok(warning.into_iter().map(warning_line).collect())
         }
         Probe::Backup(name) => {
-            backups::check(&options, &catalog, catalog.backup_schedules().get(&name).ok_or_else(missing)?)
-                .await?
+            let schedule = catalog.backup_schedules().get(&name).ok_or_else(missing)?;
+            backups::check(&options, &catalog, schedule).await?;
+            Ok(Vec::new())
         }
         Probe::CleanUp(source) => {
             let source = Definition::of_source(&source, compile(&source.spec.map)?, &catalog, &options)?;
             adapter::clean_up_source(&source).await?;
+            Ok(Vec::new())
         }
     }
-    Ok(Vec::new())
 }
 
-/// A rate over a sliding window: the latest samples of a counter, each with its time in microseconds.
+/// Checks a source. The lines say what its deletes do, show up to `preview` records, and end with the
+/// warnings.
+async fn probe_source(source: &SourceDefinition, preview: usize) -> Result<Vec<String>> {
+    let adapter::Checked { items, warning } = adapter::check_source(source, preview).await?;
+
+    let record_warnings = if preview > 0 { preview::warnings(source, &items) } else { Vec::new() };
+    let warnings = warning
+        .into_iter()
+        .chain(symptoms::collapsing_key(source))
+        .chain(symptoms::filtered_changes(source))
+        .chain(symptoms::local_times(source))
+        .chain(record_warnings);
+
+    let mut lines = Vec::new();
+    if let Some(effect) = symptoms::effect_of_deletes(source) {
+        lines.push(effect);
+    }
+    for item in items.into_iter().take(preview) {
+        lines.extend(preview::lines(&source.map.map, item));
+    }
+    lines.extend(warnings.map(warning_line));
+    Ok(lines)
+}
+
+fn warning_line(warning: String) -> String {
+    format!("warning: {warning}")
+}
+
+/// The rate of a counter over a sliding window. It holds the latest samples, each as its time in microseconds
+/// and the count.
 #[derive(Default)]
 struct Rate(VecDeque<(u64, u64)>);
 
@@ -183,9 +226,9 @@ impl Rate {
     }
 
     fn per_second(&self) -> f64 {
-        match self.0.front().zip(self.0.back()) {
-            Some((first, last)) if last.0 > first.0 => {
-                last.1.saturating_sub(first.1) as f64 * 1e6 / (last.0 - first.0) as f64
+        match (self.0.front(), self.0.back()) {
+            (Some(&(first_us, first_count)), Some(&(last_us, last_count))) if last_us > first_us => {
+                last_count.saturating_sub(first_count) as f64 * 1e6 / (last_us - first_us) as f64
             }
             _ => 0.0,
         }

@@ -1,6 +1,8 @@
 //! Sources and sinks: the I/O around the state machines of [`embergrid_core::ingest`].
 //!
-//! [`Connectors::start`] runs, on threads of their own, the tasks that the catalog places on this node.
+//! A source reads the records of an external system into a map, and a sink writes a map's changes to an
+//! external system. [`Connectors::start`] runs, on threads of their own, the tasks that the catalog places on
+//! this node.
 //!
 //! | module | subject |
 //! |---|---|

@@ -7,7 +7,8 @@ use embergrid_catalog::ConnectorSupport;
 /// The settings of [`Connectors`](crate::Connectors).
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Whether the node runs no connectors. It still takes the records that other nodes have read.
+    /// Whether the node runs no connectors. It still stores the records that the sources on other nodes send
+    /// to it.
     pub is_disabled: bool,
     /// The directory with a file for each secret.
     pub secrets_dir: Option<PathBuf>,
@@ -18,7 +19,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// The connectors that a node of this build runs, which it registers in the catalog.
+    /// Describes which connectors this node can run. The node registers that in the catalog, which places
+    /// tasks accordingly.
     pub fn support(&self) -> ConnectorSupport {
         let features = [
             ("kafka", cfg!(feature = "kafka")),

@@ -1,4 +1,5 @@
-//! The first records of a source as a dry run shows them, each above its write.
+//! Formats the preview that `apply --dry-run` shows for a source: its first records, each followed by the
+//! write that it would cause.
 
 use embergrid_base::row::{RowRef, scalar_to_json, to_json};
 use embergrid_catalog::Map;
@@ -13,22 +14,24 @@ use crate::{
     status::Observed,
 };
 
-/// The most characters of a line.
+/// Maximum characters of a line.
 const MAX_CHARS: usize = 2000;
 
-/// The line of a record, and that of its outcome.
+/// Returns two lines: one shows the record, and the other what the source would do with it.
 pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
-    let outcome = item.decoded.and_then(|decoded| match decoded {
-        Some(decoded) if decoded.is_filtered && decoded.op.row().is_some() => {
+    let outcome = match item.decoded {
+        Ok(Some(decoded)) if decoded.is_filtered && decoded.op.row().is_some() => {
             Ok("dropped by `where`; a stored event of its key takes its labels".to_owned())
         }
-        Some(decoded) => describe(map, &decoded),
-        None => Ok("dropped by `where`".to_owned()),
-    });
+        Ok(Some(decoded)) => describe(map, &decoded),
+        Ok(None) => Ok("dropped by `where`".to_owned()),
+        Err(error) => Err(error),
+    };
     let outcome = outcome.unwrap_or_else(|error| format!("dead letter: {error}"));
+
     let value = if item.payload.is_empty() { "without a value".to_owned() } else { text(&item.payload) };
-    [format!("record {value}{}", metadata(&item.context)), format!("    -> {outcome}")]
-        .map(|line| one_line(&line))
+    let record = format!("record {value}{}", metadata(&item.context));
+    [one_line(&record), one_line(&format!("    -> {outcome}"))]
 }
 
 /// The warnings that the status would have after these records.
@@ -40,7 +43,7 @@ pub(crate) fn warnings(source: &SourceDefinition, items: &[Item]) -> Vec<String>
     observed.all_warnings().into_iter().map(|warning| warning.text).collect()
 }
 
-/// The key or the topic of a message, and its headers.
+/// Formats the key of a Kafka record or the topic of an MQTT message, followed by its headers.
 fn metadata(context: &Context) -> String {
     let (first, headers) = match context {
         Context::Kafka { key, headers, .. } => {
@@ -55,21 +58,34 @@ fn metadata(context: &Context) -> String {
     first.into_iter().chain(headers).collect()
 }
 
+/// Shows bytes as they are if they are UTF-8, and otherwise with escapes.
 fn text(bytes: &[u8]) -> String {
-    str::from_utf8(bytes)
-        .map_or_else(|_| bytes[..bytes.len().min(MAX_CHARS)].escape_ascii().to_string(), str::to_owned)
+    match str::from_utf8(bytes) {
+        Ok(text) => text.to_owned(),
+        Err(_) => bytes[..bytes.len().min(MAX_CHARS)].escape_ascii().to_string(),
+    }
 }
 
-/// Cuts a text short, and escapes its control characters: those of a record could command the terminal.
+/// Truncates a text, and escapes its control characters, with which a record could send commands to the
+/// user's terminal.
 fn one_line(text: &str) -> String {
     let mut line = String::new();
     let mut chars = text.chars();
     for char in chars.by_ref().take(MAX_CHARS) {
-        if char.is_control() { line.extend(char.escape_default()) } else { line.push(char) }
+        if char.is_control() {
+            line.extend(char.escape_default());
+        } else {
+            line.push(char);
+        }
     }
-    line + chars.next().map_or("", |_| "...")
+
+    if chars.next().is_some() {
+        line.push_str("...");
+    }
+    line
 }
 
+/// Describes the write that a record was decoded into.
 fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
     let key = serde_json::json!(keyed(key, serde_json::Map::new()));
     Ok(match (op, map.schema()) {
@@ -78,14 +94,12 @@ fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
         }
         (RecordOp::Put(value), _) => format!("row {key}: {:?}", String::from_utf8_lossy(value)),
         (RecordOp::Replace(new), Some(schema)) => {
-            let is_changed = |at: usize| !new.unchanged.contains(&(at as u16));
+            let is_changed = |column: usize| !new.unchanged.contains(&(column as u16));
             format!("changed row {key}: {}", columns(RowRef::trusted(schema, &new.row)?, is_changed))
         }
         (RecordOp::Update(patch), Some(schema)) => {
-            format!(
-                "update {key}: {}",
-                columns(RowRef::trusted(schema, &patch.values)?, |at| patch.assigns(schema, at))
-            )
+            let row = RowRef::trusted(schema, &patch.values)?;
+            format!("update {key}: {}", columns(row, |column| patch.assigns(schema, column)))
         }
         (RecordOp::Replace(_) | RecordOp::Update(_), None) => format!("update {key}"),
         (RecordOp::Remove, _) => format!("removal {key}"),
@@ -93,8 +107,10 @@ fn describe(map: &Map, Decoded { key, op, .. }: &Decoded) -> Result<String> {
     })
 }
 
-/// Some of the columns that clients write, as a JSON object.
+/// Returns as a JSON object those data columns (the ones that clients write) whose index passes `is_shown`.
 fn columns(row: RowRef<'_>, is_shown: impl Fn(usize) -> bool) -> Value {
-    let shown = (0..row.schema().data_columns()).filter(|at| is_shown(*at));
-    shown.map(|at| (row.schema().columns()[at].name.clone(), scalar_to_json(row.value(at)))).collect()
+    let shown = (0..row.schema().data_columns()).filter(|index| is_shown(*index));
+    shown
+        .map(|index| (row.schema().columns()[index].name.clone(), scalar_to_json(row.value(index))))
+        .collect()
 }

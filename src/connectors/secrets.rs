@@ -1,4 +1,7 @@
-//! Secrets: the catalog has their names, and each node reads their values whenever it connects.
+//! Reads the secrets of connections, such as passwords and keys.
+//!
+//! The catalog stores only their names. Each node reads the values from its own files or environment whenever
+//! it connects, so a changed secret takes effect with the next connection.
 
 use std::{
     fs::File,
@@ -20,14 +23,15 @@ impl Options {
     /// # Errors
     /// `invalid` if this node does not have it.
     pub(crate) fn secret(&self, Secret { secret: name }: &Secret) -> Result<String> {
-        // A name has no slash, so it cannot leave the directory.
+        // A valid name has no slash, so its path cannot leave the directory.
         check_name("secret", name)?;
+
         let variable = format!("EMBERGRID_SECRET_{}", name.to_uppercase().replace(['-', '.'], "_"));
-        let value = self.secret_file(name)?.or_else(|| std::env::var(&variable).ok()).ok_or_else(|| {
-            Error::invalid(format!("the node does not have the secret `{name}`")).hint(format!(
+        let Some(value) = self.secret_file(name)?.or_else(|| std::env::var(&variable).ok()) else {
+            return Err(Error::invalid(format!("the node does not have the secret `{name}`")).hint(format!(
                 "on every node, put it into the file `{name}` in `connectors.secrets_dir`, or set {variable}"
-            ))
-        })?;
+            )));
+        };
         Ok(value.trim_end_matches(['\r', '\n']).to_owned())
     }
 
@@ -37,10 +41,11 @@ impl Options {
         secret.map(|secret| self.secret(secret)).transpose()
     }
 
+    /// Reads the file of a secret. `None` if there is no such file, or no `secrets_dir`.
     fn secret_file(&self, name: &str) -> Result<Option<String>> {
-        let Some(path) = self.secrets_dir.as_ref().map(|directory| directory.join(name)) else {
-            return Ok(None);
-        };
+        let Some(directory) = &self.secrets_dir else { return Ok(None) };
+        let path = directory.join(name);
+
         let mut value = String::new();
         match File::open(&path).and_then(|file| file.take(MAX_BYTES).read_to_string(&mut value)) {
             Ok(_) => Ok(Some(value)),

@@ -1,4 +1,10 @@
-//! The live status of a connector's task on this node.
+//! The live status of a connector's task on this node: its counters, lag, last error and warnings.
+//!
+//! The task updates the status as it works, and the node's service reads it for reports and metrics. Most
+//! warnings are derived from the counters when the status is read.
+//!
+//! An *assignment* is one placement of the task on this node with one definition. The counters run on across
+//! assignments, whereas errors and warnings concern only the current one.
 
 use std::{
     collections::BTreeMap,
@@ -12,11 +18,11 @@ use parking_lot::Mutex;
 
 use crate::{dead_letters::retry::Retries, decode::FieldWatch, symptoms::RecentShare};
 
-/// The number of entities in [`Observed::entities`].
+/// Maximum number of entities in [`Observed::entities`].
 const SAMPLED_ENTITIES: usize = 64;
-/// A `where` that has dropped so many records, and passed none, is probably wrong.
+/// A `where` that has dropped this many records, and passed none, is probably wrong.
 const MANY_FILTERED: u64 = 100;
-/// Fewer late events are no pattern.
+/// Minimum number of late events for a warning. Fewer may be chance.
 const MIN_LATE: u64 = 3;
 
 /// The status that a task updates, and others read. It lasts as long as the connector, so that the counts of
@@ -32,15 +38,15 @@ pub(crate) struct TaskStatus {
 pub(crate) struct Observed {
     /// Whether the catalog places the task on this node now. If not, only the counts are valid.
     pub(crate) is_assigned: bool,
-    /// Whether it has reached the other system since it last started.
+    /// Whether the task has reached the external system since it last started.
     pub(crate) is_connected: bool,
-    /// The reason why it last started again, until it is connected; or why the other system is out of reach
-    /// now.
+    /// The error that caused the last restart, or the reason why the external system is unreachable now.
+    /// Connecting clears it.
     pub(crate) error: Option<Error>,
-    /// The reason why a partition or a target has not been taking its records. A new connection does not end
-    /// it.
+    /// The reason why a partition or a target has not been accepting the task's records. Unlike `error`, it
+    /// is not cleared by a new connection.
     pub(crate) stall: Option<Error>,
-    /// The conditions that do not stop it, but need its user's attention.
+    /// The conditions that do not stop the task, but need the user's attention.
     warnings: Vec<Warning>,
     /// Records that are committed: to the map by a source, to the target by a sink.
     pub(crate) records: u64,
@@ -52,7 +58,7 @@ pub(crate) struct Observed {
     pub(crate) removals: u64,
     /// The removals that matched no row.
     pub(crate) unmatched: u64,
-    /// The deletes that earlier assignments have ignored. Those of the present one are in `watch`.
+    /// The deletes that earlier assignments have ignored. Those of the current one are counted in `watch`.
     ignored_before: u64,
     /// Records that differed from their stored event in a fixed column.
     pub(crate) differing: u64,
@@ -63,21 +69,23 @@ pub(crate) struct Observed {
     pub(crate) dead_letters: u64,
     pub(crate) overruns: u64,
     pub(crate) lag: Lag,
-    /// The bytes of WAL that PostgreSQL keeps for the slot.
+    /// The bytes of WAL that PostgreSQL keeps for the source's replication slot.
     pub(crate) wal_bytes: Option<u64>,
-    /// The monotonic time since which a sink or a file source has been behind, in microseconds. Its lag grows
-    /// from there over all retries.
+    /// The monotonic time since which a sink or a file source has been behind, in microseconds. The lag is
+    /// measured from this time, so it keeps growing across retries.
     pub(crate) behind_since_us: Option<u64>,
     /// The time for which a sink is meant to gather rows, in microseconds. It does not count as lag.
     pub(crate) max_age_us: u64,
-    /// The split of each of the entities with the least hashes: a sample that all nodes share.
+    /// The split (file or topic partition) in which each sampled entity was first seen, by the entity's hash.
+    /// The sample is the entities with the smallest hashes, so that all nodes sample the same ones.
     pub(crate) entities: BTreeMap<u64, SplitId>,
-    /// Whether one of them has come in two splits, so that the order of its events is not defined.
+    /// Whether a sampled entity was seen in two splits, so that the order of its events is undefined.
     pub(crate) has_scattered_entity: bool,
     /// The events of this assignment that came after a newer one of their entity.
     pub(crate) late: u64,
     /// The count of records when the task got its assignment.
     records_before: u64,
+    /// The share of late events among recent records.
     late_share: RecentShare,
     /// Whether a record has come too late to get its rolling features.
     pub(crate) has_too_late_event: bool,
@@ -89,14 +97,18 @@ pub(crate) struct Observed {
     pub(crate) has_time_in_1970: bool,
     /// Whether a row has passed `where`.
     pub(crate) has_row: bool,
+    /// The observations of a source's decoders about the fields of its records.
     pub(crate) watch: Arc<FieldWatch>,
     /// The count of filtered records when the task got its assignment.
     filtered_before: u64,
+    /// The share of recent removals that matched no row.
     unmatched_share: RecentShare,
+    /// The share of `overwrites` among recent records.
     overwritten_share: RecentShare,
 }
 
-/// The distance between a task and the end of its input. Each part is none where the system cannot tell.
+/// The distance between a task and the end of its input. A field is `None` if the external system cannot tell
+/// it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Lag {
     pub(crate) records: Option<u64>,
@@ -114,19 +126,25 @@ impl TaskStatus {
         change(&mut self.observed.lock());
     }
 
-    /// The other system answers.
+    /// Records that the external system answers.
     pub(crate) fn connected(&self) {
-        self.update(|observed| (observed.is_connected, observed.error) = (true, None));
+        self.update(|observed| {
+            observed.is_connected = true;
+            observed.error = None;
+        });
     }
 
-    /// The other system is out of reach, and the task or its client library retries.
+    /// Records that the external system is unreachable, and that the task or its client library is retrying.
     pub(crate) fn retrying(&self, error: Error) {
-        self.update(|observed| (observed.is_connected, observed.error) = (false, Some(error)));
+        self.update(|observed| {
+            observed.is_connected = false;
+            observed.error = Some(error);
+        });
     }
 
-    /// Replaces the warnings of a kind. Without texts, it clears them.
+    /// Replaces the warnings of one kind. Empty `texts` clear them.
     pub(crate) fn warn(&self, kind: WarningKind, texts: impl IntoIterator<Item = String>) {
-        let new = Vec::from_iter(texts.into_iter().map(|text| Warning { kind, text }));
+        let new: Vec<_> = texts.into_iter().map(|text| Warning { kind, text }).collect();
         self.update(|observed| {
             observed.warnings.retain(|warning| warning.kind != kind);
             observed.warnings.extend(new);
@@ -139,7 +157,7 @@ impl TaskStatus {
 }
 
 impl Observed {
-    /// Forgets everything but the counts and the WAL, when a task gets a new assignment.
+    /// Begins a new assignment. Everything is reset except for the counters and the size of the WAL.
     pub(crate) fn restart(&mut self) {
         let Observed {
             records,
@@ -154,6 +172,7 @@ impl Observed {
             wal_bytes,
             ..
         } = *self;
+
         *self = Observed {
             is_assigned: true,
             ignored_before: self.ignored(),
@@ -183,9 +202,9 @@ impl Observed {
 
     /// Notes that a record has differed from its stored event in a column.
     pub(crate) fn note_differing_column(&mut self, map: &Map, column: usize) {
-        let Some(name) = map.schema().and_then(|schema| Some(&schema.columns().get(column)?.name)) else {
-            return;
-        };
+        let Some(schema) = map.schema() else { return };
+        let Some(name) = schema.columns().get(column).map(|column| &column.name) else { return };
+
         let is_label = map.enrichment.labels.contains(name);
         self.differing_columns.entry(column).or_insert_with(|| fixed_column_warning(name, is_label));
     }
@@ -197,7 +216,8 @@ impl Observed {
         self.overwritten_share.follow(self.overwrites, self.records);
     }
 
-    /// The adapter's warnings, and those about the records.
+    /// All current warnings, sorted by kind: those that the task has set, and those that follow from its
+    /// records.
     pub(crate) fn all_warnings(&self) -> Vec<Warning> {
         let mut warnings = self.warnings.clone();
         warnings.extend(self.watch.warnings());
@@ -207,12 +227,14 @@ impl Observed {
         warnings
     }
 
-    /// Whether many events are late. The total counts too: the rows of an unsorted backlog stay wrong after
-    /// it.
+    /// Whether many events are late: 1 % of this assignment's records, or more than 10 % of the recent ones.
+    /// The total counts too, because the rows of an unsorted backlog stay wrong after the backlog is read.
     fn is_unordered(&self) -> bool {
-        self.late >= MIN_LATE.max((self.records - self.records_before) / 100) || self.late_share.exceeds(0.1)
+        let records = self.records - self.records_before;
+        self.late >= MIN_LATE.max(records / 100) || self.late_share.exceeds(0.1)
     }
 
+    /// The warnings that follow from the counters and flags.
     fn record_warnings(&self) -> Vec<Warning> {
         let conditions = [
             (
@@ -241,31 +263,34 @@ impl Observed {
             (
                 self.has_skipped_row,
                 WarningKind::SkippedRows,
-                "rows that the map lacks were skipped, because rows of their age have expired or were erased, and they \
-                 could count twice or come back. Load those that were never counted with `embergrid map load --history`; from \
-                 PostgreSQL, `embergrid connector reset` with `--force` loads them all",
+                "rows that the map lacks were skipped, because rows of their age have expired or were \
+                 erased, and they could count twice or come back. Load those that were never counted with \
+                 `embergrid map load --history`; from PostgreSQL, `embergrid connector reset` with `--force` \
+                 loads them all",
             ),
             (
                 self.has_untraced_update,
                 WarningKind::StaleRows,
-                "updates without `before` found no row. If they have changed the map's key or affinity, their old rows \
-                 are still in the map: remove those, and send whole, unflattened events (`REPLICA IDENTITY FULL`), or add \
-                 these columns to Debezium's `message.key.columns`",
+                "updates without `before` found no row. If they have changed the map's key or affinity, \
+                 their old rows are still in the map: remove those, and send whole, unflattened events \
+                 (`REPLICA IDENTITY FULL`), or add these columns to Debezium's `message.key.columns`",
             ),
             (
                 self.unmatched_share.exceeds(0.5),
                 WarningKind::UnmatchedRemovals,
                 "most tombstones, deletes and updates match no row: unless their rows have expired or were \
                  filtered, check that they give the same key and affinity as the other records. An update \
-                 that makes a row pass `where` is an event only if it has the old row (`REPLICA IDENTITY FULL`)",
+                 that makes a row pass `where` is an event only if it has the old row \
+                 (`REPLICA IDENTITY FULL`)",
             ),
             (
                 self.overwritten_share.exceeds(0.1),
                 WarningKind::KeyCollapses,
-                "records with different times have the same key, so only the first is stored and counts as an \
-                 event: give each event a key of its own, such as `@id`",
+                "records with different times have the same key, so only the first is stored and counts as \
+                 an event: give each event a key of its own, such as `@id`",
             ),
         ];
+
         conditions
             .into_iter()
             .filter(|(holds, ..)| *holds)
@@ -283,9 +308,9 @@ impl Observed {
 
         let label = &label.name;
         let text = format!(
-            "a snapshot has rows whose label `{label}` is true without a time, so no window counts it there. Map that time, as in \
-             `columns.{label}_at = \"FIELD\"`, or set `label_delay` to the label's usual delay. New rows count these labels once \
-             the table has been read again"
+            "a snapshot has rows whose label `{label}` is true without a time, so no window counts it there. \
+             Map that time, as in `columns.{label}_at = \"FIELD\"`, or set `label_delay` to the label's \
+             usual delay. New rows count these labels once the table has been read again"
         );
         self.warnings.push(Warning { kind, text });
     }
@@ -293,40 +318,46 @@ impl Observed {
     /// Brings the lag of a task that is behind up to date.
     pub(crate) fn age_lag(&mut self, now_us: u64) {
         if let Some(since_us) = self.behind_since_us {
-            self.lag.seconds =
-                Some(now_us.saturating_sub(since_us).saturating_sub(self.max_age_us) as f64 / 1e6);
+            let lag_us = now_us.saturating_sub(since_us).saturating_sub(self.max_age_us);
+            self.lag.seconds = Some(lag_us as f64 / 1e6);
         }
     }
 
     /// Notes that no record is waiting.
     pub(crate) fn catch_up(&mut self) {
-        (self.behind_since_us, self.lag.seconds) = (None, Some(0.0));
+        self.behind_since_us = None;
+        self.lag.seconds = Some(0.0);
     }
 
-    /// Notes that an entity with this hash has come in a split.
+    /// Notes that the entity with this hash was seen in `split`, if it belongs to the sample.
     pub(crate) fn sample_entity(&mut self, hash: u64, split: SplitId) {
         let is_full = self.entities.len() == SAMPLED_ENTITIES;
         if is_full && self.entities.last_key_value().is_some_and(|(greatest, _)| *greatest < hash) {
             return;
         }
-        self.has_scattered_entity |= *self.entities.entry(hash).or_insert(split) != split;
+
+        let first_split = *self.entities.entry(hash).or_insert(split);
+        if first_split != split {
+            self.has_scattered_entity = true;
+        }
         if self.entities.len() > SAMPLED_ENTITIES {
             self.entities.pop_last();
         }
     }
 }
 
+/// The warning about records that tried to change a column whose value is fixed once an event is stored.
 fn fixed_column_warning(column: &str, is_label: bool) -> Warning {
     let text = if is_label {
         format!(
-            "records have changed the label `{column}` after windows had counted it, and the map keeps the counted value: set it before \
-             the label in the windows' `on`, or together with it"
+            "records have changed the label `{column}` after windows had counted it, and the map keeps the \
+             counted value: set it before the label in the windows' `on`, or together with it"
         )
     } else {
         format!(
-            "records have changed `{column}` in stored events, and the map keeps the first value, since an event is written once. To \
-             follow it, add a column such as `final_{column}` with `label = true`, and set `columns.final_{column} = \"{column}\"` in \
-             the source"
+            "records have changed `{column}` in stored events, and the map keeps the first value, since an \
+             event is written once. To follow it, add a column such as `final_{column}` with `label = true`, \
+             and set `columns.final_{column} = \"{column}\"` in the source"
         )
     };
     Warning::new(WarningKind::FixedColumn, text)
@@ -365,7 +396,8 @@ mod tests {
             (500, 1_000_000, false),
             (5_000, 1_010_000, true),
         ] {
-            (observed.late, observed.records) = (late, records);
+            observed.late = late;
+            observed.records = records;
             observed.follow_counts();
             assert_eq!(observed.is_unordered(), warns, "{late} of {records}");
         }

@@ -1,4 +1,4 @@
-//! The TLS settings of clients.
+//! Builds the rustls configuration of a connector's client from the secrets that its connection names.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use rustls::{
 use crate::Options;
 
 impl Options {
-    /// A client that trusts `ca`, or else the system's certificates, and presents a certificate with its key
-    /// if it has one.
+    /// Configures a client that trusts `ca`, or without one the system's CAs. `identity` is the certificate
+    /// and the private key for mutual TLS.
     ///
     /// # Errors
     /// `invalid` if a secret is missing or is not PEM.
@@ -22,30 +22,38 @@ impl Options {
         ca: Option<&Secret>,
         identity: Option<(&Secret, &Secret)>,
     ) -> Result<ClientConfig> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match ca {
+        let trusted = match ca {
             Some(ca) => self.certificates(ca)?,
             None => rustls_native_certs::load_native_certs().certs,
-        });
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted);
+
         let unusable = |error: rustls::Error| Error::invalid(format!("failed to set up TLS: {error}"));
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .with_root_certificates(roots);
+
         let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_slice(self.secret(key)?.as_bytes())
             .map_err(|_| not_pem(key, "private key"))?;
         builder.with_client_auth_cert(self.certificates(certificate)?, key).map_err(unusable)
     }
 
+    /// Parses a secret that must hold one or more certificates in PEM.
     fn certificates(&self, secret: &Secret) -> Result<Vec<CertificateDer<'static>>> {
-        let read: Option<Vec<_>> =
-            CertificateDer::pem_slice_iter(self.secret(secret)?.as_bytes()).map(|one| one.ok()).collect();
-        read.filter(|all| !all.is_empty()).ok_or_else(|| not_pem(secret, "certificate"))
+        let pem = self.secret(secret)?;
+        let parsed: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        match parsed {
+            Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+            _ => Err(not_pem(secret, "certificate")),
+        }
     }
 }
 
-/// The parser's own error might quote the secret.
+/// The error for a secret that cannot be parsed. It omits the parser's own error, which might quote the
+/// secret.
 fn not_pem(secret: &Secret, what: &str) -> Error {
     Error::invalid(format!("the secret `{}` is not a {what} in PEM", secret.secret))
 }

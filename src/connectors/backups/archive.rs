@@ -1,4 +1,8 @@
-//! The files of one backup in the directory or the bucket of a connection.
+//! The files of one backup, in the directory or the bucket of a connection.
+//!
+//! [`Archive`] implements the SDK's [`BackupStore`] on top of a [`Store`]. Scheduled backups use it, and so
+//! does the command line for an `s3://` location. A backup is complete once its file of checksums exists,
+//! which is written last.
 
 use std::{env, sync::Arc};
 
@@ -10,9 +14,12 @@ use embergrid_types::{Class, Error, Result, check_local_path};
 use crate::{Options, backup_names, files::Store};
 
 const S3_SCHEME: &str = "s3://";
-const LOCATIONS: &str = "name a directory, or write `s3://BUCKET/PREFIX`; for another store with the API of S3, also set AWS_ENDPOINT_URL";
-const ENVIRONMENT: &str = "the command reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and for another store than \
-                           Amazon's also AWS_ENDPOINT_URL";
+/// The hint for a location that is neither a path nor an S3 URL.
+const LOCATIONS: &str = "name a directory, or write `s3://BUCKET/PREFIX`; for another store with the API of \
+                         S3, also set AWS_ENDPOINT_URL";
+/// The hint for errors of a store whose settings come from the environment.
+const ENVIRONMENT: &str = "the command reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and \
+                           for another store than Amazon's also AWS_ENDPOINT_URL";
 
 /// One backup in a directory of a connection, or under a prefix in S3.
 pub struct Archive {
@@ -39,18 +46,20 @@ impl Archive {
         Ok(Archive { store: Store::open(options, connection)?, root, directory, hint: None })
     }
 
-    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. None for
-    /// a path.
+    /// The backup at `s3://BUCKET/PREFIX`, with the credentials in the environment variables of AWS. Returns
+    /// `None` if `location` is a local path.
     ///
     /// # Errors
     /// `invalid` if the URL has another scheme or no prefix, or this build lacks the feature `s3`.
     pub fn at_url(location: &str) -> Result<Option<Self>> {
         let Some(rest) = location.strip_prefix(S3_SCHEME) else {
-            return check_local_path(location.as_ref()).map(|()| None).map_err(|error| error.hint(LOCATIONS));
+            check_local_path(location.as_ref()).map_err(|error| error.hint(LOCATIONS))?;
+            return Ok(None);
         };
         let (bucket, prefix) = rest.trim_end_matches('/').split_once('/').ok_or_else(|| {
             Error::invalid("expected `s3://BUCKET/PREFIX`").hint("give each backup a prefix of its own")
         })?;
+
         let variable = |names: &[&str]| {
             names.iter().find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
         };
@@ -64,6 +73,7 @@ impl Archive {
             serves: Serves::Backups,
             paths: None,
         };
+
         let archive = Archive::new(&Arc::default(), &ConnectionSpec::S3(connection), prefix.to_owned())?;
         Ok(Some(Archive { hint: Some(ENVIRONMENT), ..archive }))
     }
@@ -84,12 +94,14 @@ impl Archive {
         }
     }
 
-    /// Whether its last file has been written.
+    /// Whether the backup's last file, that of the checksums, has been written.
     pub async fn is_complete(&self) -> Result<bool> {
-        Ok(self.store.find(&self.path(Self::CHECKSUMS)).await.map_err(|error| self.explain(error))?.is_some())
+        let found = self.store.find(&self.path(Self::CHECKSUMS)).await;
+        let checksums = found.map_err(|error| self.explain(error))?;
+        Ok(checksums.is_some())
     }
 
-    /// The newest complete backup that a schedule has written into its directory.
+    /// Finds the newest complete backup that a schedule has written into a subdirectory of this one.
     pub async fn newest_scheduled(&self) -> Result<Option<Archive>> {
         for name in self.names().await?.iter().rev().filter(|name| backup_names::is_name(name)) {
             let inner = self.within(name);
@@ -100,8 +112,8 @@ impl Archive {
         Ok(None)
     }
 
-    /// Removes all its files. It stops being complete first, so an interruption leaves no backup that seems
-    /// so.
+    /// Removes all files of the backup. The checksums go first, so that an interruption leaves no partial
+    /// backup that seems complete.
     pub(super) async fn delete(&self) -> Result<()> {
         let mut names = self.names().await?;
         names.sort_by_key(|name| name != Self::CHECKSUMS);
@@ -115,6 +127,7 @@ impl Archive {
         format!("{}/{name}", self.directory)
     }
 
+    /// Adds the archive's hint to an error of the store, unless a file is merely missing.
     fn explain(&self, error: Error) -> Error {
         match self.hint {
             Some(hint) if error.class != Class::NotFound => error.hint(hint),
@@ -142,10 +155,12 @@ impl BackupStore for Archive {
     }
 
     async fn write(&self, name: &str, content: Bytes) -> Result<()> {
-        match self.store.create(&self.path(name), content).await.map_err(|error| self.explain(error))? {
-            true => Ok(()),
-            false => Err(Error::conflict(format!("another backup has written `{}/{name}`", self.location()))),
+        let created = self.store.create(&self.path(name), content).await;
+        let is_new = created.map_err(|error| self.explain(error))?;
+        if !is_new {
+            return Err(Error::conflict(format!("another backup has written `{}/{name}`", self.location())));
         }
+        Ok(())
     }
 
     async fn remove(&self, name: &str) -> Result<()> {

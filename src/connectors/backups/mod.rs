@@ -1,7 +1,12 @@
-//! Scheduled backups (protocol rule 103): the node that the catalog chooses takes each when it is due, and
+//! Scheduled backups. The catalog places each schedule on one node, which takes a backup when it is due, and
 //! then deletes old ones.
 //!
-//! It keeps no state. After a failover, the next node finds in the catalog that a backup is still due.
+//! That node keeps no state. The catalog records the last complete backup, so after a failover the next node
+//! finds there that a backup is still due.
+//!
+//! A node deletes only after its own backup is complete and recorded, and only backups that began earlier. So
+//! two nodes that both believe that they have the schedule take one backup too many, and lose none (protocol
+//! rule 103).
 
 mod archive;
 
@@ -18,12 +23,12 @@ use tokio::{task::JoinSet, time::sleep};
 pub use self::archive::Archive;
 use crate::{Options, backup_names, files::Store};
 
-/// The pauses after failures.
+/// The backoff after a failed backup.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// The longest sleep, since the clock may be adjusted meanwhile.
 const MAX_SLEEP_MS: i64 = 60_000;
 
-/// Everything that the task of a schedule is restarted for when it changes.
+/// The settings of a schedule's task. The task is restarted when they change.
 type Assignment = (BackupSpec, Arc<ConnectionSpec>);
 
 /// Runs a task for each schedule that the catalog places on this node.
@@ -32,24 +37,32 @@ pub(crate) async fn supervise(grid: Grid, options: Arc<Options>) {
     let mut changes = grid.follow();
     loop {
         let catalog = changes.borrow_and_update().clone();
-        let here = catalog
-            .backup_schedules()
-            .values()
-            .filter(|it| !it.spec.paused && catalog.backup_node(it) == Some(grid.me()));
-        let assign = |it: &Arc<BackupSchedule>| {
-            Some((it.name.clone(), (it.spec.clone(), catalog.connection(&it.spec.connection).ok()?.clone())))
-        };
-        let wanted = BTreeMap::from_iter(here.filter_map(assign));
+        let mut wanted = BTreeMap::<String, Assignment>::new();
+        for schedule in catalog.backup_schedules().values() {
+            if !schedule.spec.paused
+                && catalog.backup_node(schedule) == Some(grid.me())
+                && let Ok(connection) = catalog.connection(&schedule.spec.connection)
+            {
+                wanted.insert(schedule.name.clone(), (schedule.spec.clone(), connection.clone()));
+            }
+        }
+
+        // Each task has a `JoinSet` of its own, which aborts it when it is dropped.
         running.retain(|name, (assignment, _)| wanted.get(name) == Some(assignment));
         for (name, assignment) in wanted {
+            if running.contains_key(&name) {
+                continue;
+            }
+            let (_, connection) = &assignment;
             let task = Task {
                 grid: grid.clone(),
                 options: options.clone(),
                 name: name.clone(),
-                connection: assignment.1.clone(),
+                connection: connection.clone(),
             };
-            running.entry(name).or_insert_with(|| (assignment, JoinSet::from_iter([task.run()])));
+            running.insert(name, (assignment, JoinSet::from_iter([task.run()])));
         }
+
         if changes.changed().await.is_err() {
             return;
         }
@@ -62,9 +75,9 @@ pub(crate) async fn check(
     catalog: &Catalog,
     schedule: &BackupSchedule,
 ) -> Result<()> {
-    Store::open(options, catalog.connection(&schedule.spec.connection)?)?
-        .check_writable(schedule.directory())
-        .await
+    let connection = catalog.connection(&schedule.spec.connection)?;
+    let store = Store::open(options, connection)?;
+    store.check_writable(schedule.directory()).await
 }
 
 /// The task of one schedule.
@@ -82,13 +95,18 @@ impl Task {
             let now = self.grid.time_of_day();
             let Some(due_at) = schedule.due_at(now) else { return };
             if due_at > now {
-                sleep(Duration::from_millis((due_at.0 - now.0).min(MAX_SLEEP_MS).unsigned_abs())).await;
-            } else if let Err(error) = self.back_up(&schedule).await {
-                self.note_failure(&schedule, &error).await;
-                let longest = Duration::from_millis(schedule.cadence.every_ms.unsigned_abs());
-                sleep(backoff.next_delay(fastrand::u64(..)).min(longest)).await;
-            } else {
-                backoff.reset();
+                let sleep_ms = (due_at.0 - now.0).min(MAX_SLEEP_MS);
+                sleep(Duration::from_millis(sleep_ms.unsigned_abs())).await;
+                continue;
+            }
+
+            match self.back_up(&schedule).await {
+                Ok(()) => backoff.reset(),
+                Err(error) => {
+                    self.note_failure(&schedule, &error).await;
+                    let interval = Duration::from_millis(schedule.cadence.every_ms.unsigned_abs());
+                    sleep(backoff.next_delay(fastrand::u64(..)).min(interval)).await;
+                }
             }
         }
     }
@@ -99,6 +117,7 @@ impl Task {
         let all = Archive::new(&self.options, &self.connection, schedule.directory().to_owned())?;
         let name = backup_names::name(at, self.grid.cluster(), &self.name);
         let new = all.within(&name);
+
         let bytes = match self.write(&new).await {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -107,8 +126,10 @@ impl Task {
                 return Err(error);
             }
         };
+
         self.record(Ok(CompleteBackup { location: new.location(), at, bytes })).await?;
         tracing::info!(backup = self.name, location = new.location(), bytes, "a backup is complete");
+
         if let Err(error) = delete_surplus(&all, &name, schedule.spec.keep).await {
             let error = error.within("the backup is complete, but older ones cannot be deleted");
             self.note_failure(schedule, &error).await;
@@ -126,20 +147,28 @@ impl Task {
             writer.write(file.name, file.content).await?;
         }
         let summary = writer.finish().await?;
+
+        // While this node was paused, its successor may have taken this backup for an abandoned one, and
+        // deleted its files.
         let stored = archive.names().await?;
-        // While this node was paused, its successor may have taken this backup for an abandoned one.
-        match summary.files().all(|name| stored.binary_search(name).is_ok()) {
-            true => Ok(bytes),
-            false => Err(Error::conflict("files of the backup were deleted while it was written")),
+        let has_all_files = summary.files().all(|name| stored.binary_search(name).is_ok());
+        if !has_all_files {
+            return Err(Error::conflict("files of the backup were deleted while it was written"));
         }
+        Ok(bytes)
     }
 
+    /// Logs a failure, and records it in the catalog unless the same one is there already.
     async fn note_failure(&self, schedule: &BackupSchedule, error: &Error) {
         tracing::warn!(backup = self.name, %error, "a scheduled backup has failed");
-        let known =
-            self.grid.catalog().backup_schedules().get(&schedule.name).and_then(|now| now.error.clone());
-        if known != Some(error.to_string()) {
-            // Without a majority, the log has to do.
+        let recorded = self
+            .grid
+            .catalog()
+            .backup_schedules()
+            .get(&schedule.name)
+            .and_then(|latest| latest.error.clone());
+        if recorded != Some(error.to_string()) {
+            // This fails if the control group has no majority. The line in the node's log then has to do.
             drop(self.record(Err(error.to_string())).await);
         }
     }
@@ -155,9 +184,10 @@ async fn delete_surplus(all: &Archive, newest: &str, keep: u32) -> Result<()> {
     let mut kept = 1;
     for name in backup_names::earlier(all.names().await?, newest) {
         let backup = all.within(&name);
-        match kept < keep && backup.is_complete().await? {
-            true => kept += 1,
-            false => backup.delete().await?,
+        if kept < keep && backup.is_complete().await? {
+            kept += 1;
+        } else {
+            backup.delete().await?;
         }
     }
     Ok(())

@@ -1,4 +1,9 @@
-//! The calls to the primaries that store, list and read dead letters.
+//! The calls between nodes that edit, measure, list and read dead letters, the records that a connector has
+//! given up.
+//!
+//! Dead letters are rows of a map, so they are spread over all partitions. Each operation here is a function
+//! for the caller together with a [`PartitionRequest`]: [`gather()`] sends the request to the primaries of
+//! the partitions, and passes each partition's answer back to the function.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +21,14 @@ use embergrid_types::{Key, MapId, PartitionId, Precedence, Result, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 
-/// A call is full at so many edits or bytes.
+/// Maximum edits per call.
 const EDITS_PER_CALL: usize = 256;
+/// A call takes no further edit once its edits have this many bytes.
 const BYTES_PER_CALL: usize = 2 << 20;
-/// The most rows that one call reads. Each may have a MiB.
+/// Maximum rows that one call reads. It is small because a row may be as large as 1 MiB.
 const READS_PER_CALL: usize = 8;
-/// The most letters of a listing. Users may have put any number of rows into the map.
+/// Maximum letters in a listing. The map's own limit is no bound, since users may put any number of rows into
+/// it.
 pub(super) const MAX_LISTED: usize = 2 * DeadLetter::MAX_ROWS as usize;
 
 /// Answers the requests of other nodes from now on.
@@ -35,9 +42,9 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
 /// An idempotent change of one letter.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Edit {
-    /// Stores this row, unless the letter is there.
+    /// Stores this row, unless the letter exists already.
     Add(Bytes),
-    /// Sets its error, if it is still there.
+    /// Replaces the letter's error, if the letter still exists.
     Explain(Patch),
     Remove,
 }
@@ -60,7 +67,7 @@ impl Edit {
     }
 }
 
-/// Commits edits. Returns the number of those that had an effect.
+/// Commits edits, in as many calls as their size needs. Returns the number of edits that had an effect.
 pub(super) async fn edit(grid: &Grid, map: MapId, edits: Vec<(Key, Edit)>) -> Result<u64> {
     let mut rest = edits.into_iter();
     let mut applied = 0;
@@ -76,6 +83,7 @@ pub(super) async fn edit(grid: &Grid, map: MapId, edits: Vec<(Key, Edit)>) -> Re
             partitions.insert(grid.partition_of(&key));
             edits.push((key, edit));
         }
+
         gather(grid, &EditLetters { map, edits }, partitions, |_, count| applied += count).await?;
     }
     Ok(applied)
@@ -98,6 +106,7 @@ impl PartitionRequest for EditLetters {
 }
 
 impl EditLetters {
+    /// Applies the edits whose keys belong to `partition`, and counts those that had an effect.
     async fn edit_in(&self, grid: &Grid, partition: PartitionId) -> Result<u64> {
         let mut calls = Vec::new();
         for (key, edit) in self.edits.iter().filter(|(key, _)| grid.partition_of(key) == partition) {
@@ -114,18 +123,22 @@ impl EditLetters {
                 turns: Vec::new(),
             }));
         }
-        Ok(try_join_all(calls).await?.iter().filter(|outcome| outcome.applied).count() as u64)
+
+        let outcomes = try_join_all(calls).await?;
+        Ok(outcomes.iter().filter(|outcome| outcome.applied).count() as u64)
     }
 }
 
-/// The rows of a map of dead letters, and their bytes.
+/// Measures a map of dead letters. Returns its number of rows and its size in bytes.
 pub(super) async fn usage(grid: &Grid, map: MapId) -> Result<(u64, u64)> {
-    let mut total = (0, 0);
+    let mut total_rows = 0;
+    let mut total_bytes = 0;
     gather(grid, &Usage(map), grid.partitions(), |_, (rows, bytes)| {
-        total = (total.0 + rows, total.1 + bytes)
+        total_rows += rows;
+        total_bytes += bytes;
     })
     .await?;
-    Ok(total)
+    Ok((total_rows, total_bytes))
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -144,23 +157,30 @@ impl PartitionRequest for Usage {
 /// The letters that a retry has yet to try.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Remainder {
+    /// The last letter that was listed already, if any.
     pub(super) after: Option<(Place, Key)>,
-    /// The start of the retry. It leaves out later letters, so that it ends.
+    /// The time at which the retry started. Letters that were stored later are left out, so that the retry
+    /// ends.
     pub(super) until: Timestamp,
 }
 
-/// The size of each letter, in the order of their places.
+/// The size of each letter in bytes, ordered by the place of its record (split and offset) and then by its
+/// key.
 pub(super) type Listing = BTreeMap<(Place, Key), usize>;
 
-/// The first [`MAX_LISTED`] letters of a remainder.
+/// Lists the first [`MAX_LISTED`] letters of a remainder.
 pub(super) async fn list(grid: &Grid, map: MapId, remainder: Remainder) -> Result<Listing> {
     let mut all = Listing::new();
-    let take =
-        |_, part: Listing| part.into_iter().for_each(|(letter, size)| keep_first(&mut all, letter, size));
-    gather(grid, &List { map, remainder }, grid.partitions(), take).await?;
+    let merge = |_, part: Listing| {
+        for (letter, size) in part {
+            keep_first(&mut all, letter, size);
+        }
+    };
+    gather(grid, &List { map, remainder }, grid.partitions(), merge).await?;
     Ok(all)
 }
 
+/// Adds a letter to a listing, which keeps only its first [`MAX_LISTED`] letters.
 fn keep_first(listing: &mut Listing, letter: (Place, Key), size: usize) {
     listing.insert(letter, size);
     if listing.len() > MAX_LISTED {
@@ -194,14 +214,18 @@ impl List {
         let view = grid.view();
         let Remainder { after, until } = &self.remainder;
         let schema = view.maps.get(&self.map).and_then(|map| map.map.schema()).ok_or_else(super::no_map)?;
+
         let mut listing = Listing::new();
         let mut cursor = Some(Cursor::default());
         while let Some(from) = cursor {
             let shard = grid.scan(self.map, partition, from)?;
             for row in &shard.records {
-                let envelope = Envelope::peek(schema, row);
-                let (place, time) =
-                    envelope.map_or((Place::default(), *until), |it| (it.place, it.postmark.time));
+                // A row without a readable envelope, such as one that a user has put there, is listed too, at
+                // the first place. The retry then reports it as failed.
+                let (place, time) = match Envelope::peek(schema, row) {
+                    Some(envelope) => (envelope.place, envelope.postmark.time),
+                    None => (Place::default(), *until),
+                };
                 let letter = (place, Key::from_packed(row.key())?);
                 if time <= *until && after.as_ref() < Some(&letter) {
                     keep_first(&mut listing, letter, row.size());
@@ -213,14 +237,17 @@ impl List {
     }
 }
 
-/// The committed row of each key of a map, in the same order.
+/// Reads the committed rows of `keys` from a map. The result is in the order of `keys`.
 pub(crate) async fn read(grid: &Grid, map: MapId, keys: &[Key]) -> Result<Vec<Option<Record>>> {
     let mut rows = vec![None; keys.len()];
     for (keys, rows) in keys.chunks(READS_PER_CALL).zip(rows.chunks_mut(READS_PER_CALL)) {
-        let partitions = BTreeSet::from_iter(keys.iter().map(|key| grid.partition_of(key)));
-        let take =
-            |_, part: Vec<(usize, Option<Record>)>| part.into_iter().for_each(|(at, row)| rows[at] = row);
-        gather(grid, &ReadKeys { map, keys: keys.to_vec() }, partitions, take).await?;
+        let partitions: BTreeSet<_> = keys.iter().map(|key| grid.partition_of(key)).collect();
+        let store = |_, part: Vec<(usize, Option<Record>)>| {
+            for (index, row) in part {
+                rows[index] = row;
+            }
+        };
+        gather(grid, &ReadKeys { map, keys: keys.to_vec() }, partitions, store).await?;
     }
     Ok(rows)
 }
@@ -234,12 +261,18 @@ struct ReadKeys {
 impl PartitionRequest for ReadKeys {
     const NAME: &'static str = "connectors.read_keys";
     const LANE: Lane = Lane::Bulk;
+    /// The rows of one partition, each with the index of its key in `keys`.
     type Part = Vec<(usize, Option<Record>)>;
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Self::Part> {
         let read_in = |partition| -> Result<Self::Part> {
-            let here = self.keys.iter().enumerate().filter(|(_, key)| grid.partition_of(key) == partition);
-            here.map(|(at, key)| Ok((at, grid.read(partition, self.map, key)?))).collect()
+            let mut rows = Vec::new();
+            for (index, key) in self.keys.iter().enumerate() {
+                if grid.partition_of(key) == partition {
+                    rows.push((index, grid.read(partition, self.map, key)?));
+                }
+            }
+            Ok(rows)
         };
         partitions.into_iter().map(|partition| (partition, read_in(partition))).collect()
     }

@@ -1,4 +1,10 @@
-//! Stores dead letters, within the limits of their map.
+//! Stores dead letters: the records that a connector has given up, for example because they cannot be
+//! decoded.
+//!
+//! Each is kept with its error as a row of the map `NAME-dead`, so that the connector can continue and a user
+//! can [`retry`] it later. That map has limits on its rows and bytes, and the connector fails when it is
+//! full. Measuring the map takes a call to every node, so a task does not do that for each letter: it gets an
+//! [`Allowance`], and measures again once that is spent.
 
 pub(crate) mod calls;
 pub(crate) mod order;
@@ -38,11 +44,11 @@ impl DeadLetters {
         }
     }
 
-    /// Returns once the letters are committed. They are taken all or none, or a retry might never get past
-    /// them.
+    /// Stores letters unless the map is full, and returns once they are committed. It accepts all of them or
+    /// none: otherwise a restarted task might never get past them.
     ///
     /// # Errors
-    /// Fatal if the map is full.
+    /// A fatal fault if the map is full.
     pub(crate) async fn store(&self, letters: Vec<DeadLetter>) -> Fallible<()> {
         if !letters.is_empty()
             && let Some(full) = self.refusal().await?
@@ -58,50 +64,56 @@ impl DeadLetters {
             return Ok(());
         }
         self.allowance.lock().spend(&letters);
+
         let schema = self.schema()?;
         let postmark = self.postmark()?;
-        let add = |letter: DeadLetter| {
-            Ok((letter.key()?, Edit::Add(letter.row(&schema, postmark, &self.connector.seal_key)?.into())))
-        };
-        let edits = letters.into_iter().map(add).collect::<Result<_>>()?;
+        let mut edits = Vec::new();
+        for letter in letters {
+            let key = letter.key()?;
+            let row = letter.row(&schema, postmark, &self.connector.seal_key)?;
+            edits.push((key, Edit::Add(row.into())));
+        }
+
         let added = calls::edit(&self.grid, self.connector.dead_letters, edits).await?;
         self.status.update(|observed| observed.dead_letters += added);
         Ok(())
     }
 
-    /// The failure of the connector, if the map is full. A retry doubles the limits, because a sink has to
-    /// run for it.
+    /// The error with which the connector must fail if the map is full; `None` if it may store more letters.
     pub(crate) async fn refusal(&self) -> Result<Option<Error>> {
         if !self.allowance.lock().is_spent() {
             return Ok(None);
         }
+
+        // The limits are doubled during a retry. A sink has to run to send its letters again, which it could
+        // not do if the full map made it fail at once.
         let (rows, bytes) = calls::usage(&self.grid, self.connector.dead_letters).await?;
         if has_capacity(rows, bytes)
             || (self.status.retries.is_under_way() && has_capacity(rows / 2, bytes / 2))
         {
-            *self.allowance.lock() = Allowance::new(rows, bytes, self.grid.others().len() as u64 + 1);
+            let nodes = self.grid.others().len() as u64 + 1;
+            *self.allowance.lock() = Allowance::new(rows, bytes, nodes);
             return Ok(None);
         }
+
         let name = &self.connector.name;
         let mib = bytes >> 20;
+        let message = format!("the map `{name}-dead` is full, with {rows} dead letters of {mib} MiB");
         let hint = format!(
-            "find the cause with `embergrid map query {name}-dead --where true --columns error --limit 5`, correct it, and run \
-             `embergrid connector retry {name}`; or give the letters up with `embergrid map remove {name}-dead --where true` \
-             and `embergrid connector resume {name}`"
+            "find the cause with `embergrid map query {name}-dead --where true --columns error --limit 5`, \
+             correct it, and run `embergrid connector retry {name}`; or give the letters up with \
+             `embergrid map remove {name}-dead --where true` and `embergrid connector resume {name}`"
         );
-        Ok(Some(
-            Error::overloaded(format!(
-                "the map `{name}-dead` is full, with {rows} dead letters of {mib} MiB"
-            ))
-            .hint(hint),
-        ))
+        Ok(Some(Error::overloaded(message).hint(hint)))
     }
 
-    /// Whether the connector had failed by a [`refusal`](Self::refusal). No other overload is fatal.
+    /// Whether the connector has failed because the map was full. The error's class tells that, since a
+    /// [`refusal`](Self::refusal) is the only overload that is fatal.
     fn has_failed_full(&self) -> bool {
         matches!(&self.connector.state, RunState::Failed(error) if error.class == Class::Overloaded)
     }
 
+    /// The schema of the map of dead letters.
     fn schema(&self) -> Result<Arc<Schema>> {
         let view = self.grid.view();
         view.maps
@@ -111,7 +123,8 @@ impl DeadLetters {
             .ok_or_else(no_map)
     }
 
-    /// The present state of the connector's map.
+    /// The current time and state of the connector's own map. Each letter is stamped with it, so that a retry
+    /// can tell whether rows may have expired or been erased since.
     pub(crate) fn postmark(&self) -> Result<Postmark> {
         let catalog = self.grid.catalog();
         let map = catalog.map_by_id(self.connector.map).ok_or_else(no_map)?;
@@ -127,7 +140,7 @@ fn no_map() -> Error {
     Error::unavailable("a map of the connector is not there")
 }
 
-/// The letters that a task may store before it measures their map again, which takes a call to every node.
+/// The rows and bytes of letters that a task may store before it must measure their map again.
 #[derive(Default)]
 struct Allowance {
     rows: u64,
@@ -135,8 +148,8 @@ struct Allowance {
 }
 
 impl Allowance {
-    /// A share of the free space of a map with so many rows and bytes. Each node may run a task of the
-    /// connector, so together they are allowed an eighth of it.
+    /// One task's share of the free space in a map that holds `rows` and `bytes`. Each node may run a task of
+    /// the connector, so the share is chosen such that all tasks together get an eighth of that space.
     fn new(rows: u64, bytes: u64, nodes: u64) -> Self {
         let share = |limit: u64, used: u64| limit.saturating_sub(used) / (8 * nodes);
         Allowance { rows: share(DeadLetter::MAX_ROWS, rows), bytes: share(DeadLetter::MAX_BYTES, bytes) }
@@ -169,7 +182,8 @@ mod tests {
                 if !has_capacity(rows, bytes) {
                     return (rows, measurements);
                 }
-                (allowance, measurements) = (Allowance::new(rows, bytes, 1), measurements + 1);
+                allowance = Allowance::new(rows, bytes, 1);
+                measurements += 1;
             }
             allowance.spend(&letter);
             rows += 1;

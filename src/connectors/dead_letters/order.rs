@@ -1,4 +1,9 @@
-//! The order in which the letters of a source are sent again. It does no I/O.
+//! Decides the order in which a retry sends the dead letters of a source, the records that it had given up.
+//!
+//! Two orders matter. Events should arrive by their time, because the rolling features of an event count only
+//! those that arrived before it. But the letters that change one row must keep the order in which they were
+//! read, or an older change would overwrite a newer one. So a letter is sorted by its own event time or by
+//! that of an earlier letter of its row, whichever is later. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,10 +13,11 @@ use embergrid_types::Key;
 /// A letter that a retry has yet to send.
 #[derive(Debug)]
 pub(super) struct Due {
+    /// The letter's key in the map of dead letters.
     pub(super) id: Key,
     pub(super) bytes: usize,
-    /// Whether the map shows a later letter of its row already, as after a restart that has read both records
-    /// again.
+    /// Whether the connector's map already reflects a later letter of the same row. That happens when a
+    /// restarted source has read both records again.
     pub(super) is_superseded: bool,
 }
 
@@ -19,33 +25,47 @@ pub(super) struct Due {
 #[derive(Debug)]
 pub(crate) struct RowEffect {
     pub(crate) key: Key,
-    /// The letter's place among events, if it may be one.
+    /// The letter's position in the order of events, if it may be an event.
     pub(crate) event: Option<SortKey>,
-    /// The columns that it updates; none if it puts or removes the whole row.
+    /// The columns that the letter updates. Empty if it puts or removes the whole row.
     pub(crate) columns: Vec<usize>,
-    /// Whether the row is in the state in which it would leave it.
+    /// Whether the row is already in the state in which the letter would leave it.
     pub(crate) is_present: bool,
 }
 
-/// Sorts letters, given in the order of their places, by event time. None overtakes an earlier letter of its
-/// row.
+/// Sorts letters by event time, such that none overtakes an earlier letter of its row. They must be given in
+/// the order in which their records were read.
 pub(super) fn arrange(mut letters: Vec<(Due, Vec<RowEffect>)>) -> VecDeque<Due> {
-    let mut present = BTreeSet::new();
-    for (due, effects) in letters.iter_mut().rev() {
-        let target = |effect: &RowEffect| (effect.key.clone(), effect.columns.clone());
-        due.is_superseded = !effects.is_empty() && effects.iter().all(|one| present.contains(&target(one)));
-        present.extend(effects.iter().filter(|effect| effect.is_present).map(target));
-    }
-    let mut latest = BTreeMap::<Key, Option<SortKey>>::new();
+    mark_superseded(&mut letters);
+
+    // A letter's rank is the latest among its own events and the ranks of the earlier letters of its rows.
+    let mut rank_of_row = BTreeMap::<Key, Option<SortKey>>::new();
     let mut ranked = Vec::new();
     for (due, effects) in letters {
-        let earlier = effects.iter().filter_map(|effect| latest.get(&effect.key));
-        let rank = earlier.chain(effects.iter().map(|effect| &effect.event)).flatten().max().cloned();
-        latest.extend(effects.into_iter().map(|effect| (effect.key, rank.clone())));
+        let earlier_ranks = effects.iter().filter_map(|effect| rank_of_row.get(&effect.key));
+        let own_events = effects.iter().map(|effect| &effect.event);
+        let rank = earlier_ranks.chain(own_events).flatten().max().cloned();
+        for effect in effects {
+            rank_of_row.insert(effect.key, rank.clone());
+        }
         ranked.push((rank, due));
     }
+
+    // The sort is stable, so letters of equal rank keep their order.
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
     ranked.into_iter().map(|(_, due)| due).collect()
+}
+
+/// Marks a letter as superseded if, for each of its effects, the map already shows a later letter's effect on
+/// the same row and columns.
+fn mark_superseded(letters: &mut [(Due, Vec<RowEffect>)]) {
+    let target = |effect: &RowEffect| (effect.key.clone(), effect.columns.clone());
+    let mut present = BTreeSet::new();
+    for (due, effects) in letters.iter_mut().rev() {
+        due.is_superseded =
+            !effects.is_empty() && effects.iter().all(|effect| present.contains(&target(effect)));
+        present.extend(effects.iter().filter(|effect| effect.is_present).map(target));
+    }
 }
 
 #[cfg(test)]

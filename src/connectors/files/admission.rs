@@ -1,4 +1,8 @@
-//! Picks the waiting files that get a split.
+//! Helps a file source to choose which waiting files are opened next.
+//!
+//! A file is read as a *split*, and a source has a limited number of open splits. A new file gets one only if
+//! it is readable. If the source merges its files by event time and not all of them fit, those with the
+//! earliest events go first.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,48 +17,64 @@ use super::{
 };
 use crate::source::MergeWriter;
 
-/// Whether a file can be read, as far as footer, header and decompression show. If not, it is set aside.
+/// Checks that a file can be read, as far as its footer, its header and its decompression show. If not, the
+/// file is set aside, to be tried again later.
 pub(super) async fn is_readable(input: &Input, file: &Arc<File>) -> Result<bool> {
     let check = async {
         let mut reader = input.open(file, &file.name, SAMPLE_BYTES).await?;
         reader.check_header().await?;
         if reader.is_compressed() { input.is_intact(file).await } else { Ok(true) }
     };
-    check.await.or_else(|error| input.set_aside(file, error).map(|()| false))
+    match check.await {
+        Ok(is_intact) => Ok(is_intact),
+        Err(error) => {
+            input.set_aside(file, error)?;
+            Ok(false)
+        }
+    }
 }
 
-/// The first events of the files that wait for a place in a merge, by id and version.
+/// A cache of the first event of each file that waits for a place in a merge, by the file's id and version.
 #[derive(Default)]
 pub(super) struct FirstEvents(BTreeMap<(u64, u64), Option<SortKey>>);
 
 impl FirstEvents {
-    /// The first event of files that were sorted.
+    /// The earliest event of the waiting files, which must have been [sorted](Self::sort).
     pub(super) fn earliest(&self, waiting: &[Waiting]) -> Option<SortKey> {
         waiting.iter().find_map(|Waiting { file, .. }| self.0.get(&(file.id, file.version))?.clone())
     }
 
-    /// Sorts new files by their first events. Known files stay in front.
+    /// Sorts new files by their first events. Files that continue a known one stay in front.
     pub(super) async fn sort(
         &mut self,
         waiting: &mut [Waiting],
         input: &Input,
         merge: &MergeWriter,
     ) -> Result<()> {
-        let mut known = std::mem::take(&mut self.0);
+        // The cache is rebuilt, which drops the files that no longer wait.
+        let mut cached = std::mem::take(&mut self.0);
         for Waiting { file, origin } in &*waiting {
-            let first = match known.remove(&(file.id, file.version)) {
+            let first = match cached.remove(&(file.id, file.version)) {
                 Some(first) => first,
+                // `None` sorts before every event.
                 None if matches!(origin, Origin::Known(_)) => None,
-                None => (first_event(input, file, merge).await)
-                    .or_else(|error| input.set_aside(file, error).map(|()| None))?,
+                None => match first_event(input, file, merge).await {
+                    Ok(first) => first,
+                    Err(error) => {
+                        input.set_aside(file, error)?;
+                        None
+                    }
+                },
             };
             self.0.insert((file.id, file.version), first);
         }
+
         waiting.sort_by_key(|Waiting { file, .. }| self.0.get(&(file.id, file.version)));
         Ok(())
     }
 }
 
+/// Reads a file up to its first event, and returns the sort key of that event.
 async fn first_event(input: &Input, file: &Arc<File>, merge: &MergeWriter) -> Result<Option<SortKey>> {
     let mut reader = input.open(file, &file.name, SAMPLE_BYTES).await?;
     reader.resume(Offset::ZERO, Offset::ZERO);

@@ -1,4 +1,8 @@
-//! The bucket of an `s3` connection.
+//! The bucket of an `s3` connection: the backend of a [`Store`](super::Store) for S3 and compatible stores.
+//!
+//! It wraps the client of the `object_store` crate, and adds three things. Reads and creations are
+//! conditional, so that a changed object or a second writer is noticed. Listings step over keys that the
+//! client rejects (see [`Pager`]). And the client's errors are translated into a cause and a remedy.
 
 use std::{error::Error as _, ops::Range, time::Duration};
 
@@ -29,13 +33,14 @@ use crate::Options;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Allows for the upload of a sink's largest file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// The client retries only briefly: the task does the rest, where the status shows it.
+/// The client retries only briefly. Further retries are left to the connector's task, which shows the error
+/// in its status.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CHECK_KEY: &str = "check `access_key_id` and the secret that `secret_access_key` names";
 const CHECK_REGION: &str = "set `region` to that of the bucket";
-/// Causes and remedies, by a part of the client's error. The reply itself is not shown: it may quote a signed
-/// request.
+/// Known failures: a substring of the client's error, its cause and its remedy. The store's reply itself is
+/// not shown to the user, because it may quote a signed request.
 const DIAGNOSES: [(&str, &str, &str); 11] = [
     ("NoSuchBucket", "the bucket does not exist", "create it, or correct `bucket`"),
     ("InvalidAccessKeyId", "the access key is unknown", CHECK_KEY),
@@ -74,8 +79,9 @@ enum Listed {
 
 impl Bucket {
     pub(super) fn new(options: &Options, spec: &S3Connection) -> Result<Self> {
-        // reqwest takes the provider of the process. This fails only if one is installed already.
+        // reqwest uses the process-wide crypto provider. Installing one fails only if there is one already.
         drop(rustls::crypto::ring::default_provider().install_default());
+
         let mut http = ClientOptions::new()
             .with_connect_timeout(CONNECT_TIMEOUT)
             .with_timeout(REQUEST_TIMEOUT)
@@ -88,14 +94,17 @@ impl Bucket {
                     ca.secret
                 )));
             }
-            http = bundle.into_iter().fold(http, ClientOptions::with_root_certificate);
+            for certificate in bundle {
+                http = http.with_root_certificate(certificate);
+            }
         }
+
         let mut builder = match (&spec.access_key_id, &spec.secret_access_key) {
             (Some(id), Some(secret)) => {
                 check_header_value("access_key_id", id)?;
                 AmazonS3Builder::new().with_access_key_id(id).with_secret_access_key(options.secret(secret)?)
             }
-            // The environment names the role of a container or a pod.
+            // Without a key, the environment names the role of a container or a pod.
             (None, None) => AmazonS3Builder::from_env(),
             _ => {
                 return Err(Error::invalid(
@@ -103,6 +112,7 @@ impl Bucket {
                 ));
             }
         };
+
         if let Some(endpoint) = &spec.endpoint {
             check_endpoint(endpoint)?;
             builder = builder.with_endpoint(endpoint);
@@ -110,6 +120,7 @@ impl Bucket {
         let region = spec.region.as_deref().unwrap_or("us-east-1");
         check_url_part("region", region)?;
         check_url_part("bucket", &spec.bucket)?;
+
         let client = builder
             .with_bucket_name(&spec.bucket)
             .with_region(region)
@@ -125,7 +136,8 @@ impl Bucket {
         Ok(Bucket { client, name: spec.bucket.clone() })
     }
 
-    /// Checks host, key and bucket. A policy may allow listing only under the prefixes of the connectors.
+    /// Checks the host, the access key and the bucket. A denied listing passes, because a policy may allow
+    /// listing only under the prefixes of the connectors.
     pub(super) async fn check(&self) -> Result<()> {
         match self.entries("").try_next().await {
             Err(error) if !is_denied(&error) => Err(self.failed("list", "", &error)),
@@ -133,37 +145,49 @@ impl Bucket {
         }
     }
 
-    /// All entries below a directory, which is empty or ends with `/`.
+    /// Streams all entries below `prefix`, which is empty or ends with `/`.
     fn entries<'a>(&'a self, prefix: &'a str) -> BoxStream<'a, object_store::Result<Listed>> {
         let pages = stream::try_unfold(Some(Pager::new()), move |pager| self.page(prefix, pager));
         pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
     }
 
+    /// Fetches one page, and returns it with the pager for the next one. `pager` is `None` after the last
+    /// page.
     async fn page(
         &self,
         prefix: &str,
         pager: Option<Pager>,
     ) -> object_store::Result<Option<(Vec<Listed>, Option<Pager>)>> {
         let Some(mut pager) = pager else { return Ok(None) };
-        let page = self.client.list_paginated((!prefix.is_empty()).then_some(prefix), pager.options(prefix));
-        Ok(Some(match page.await {
-            Ok(page) => (
-                page.result.objects.into_iter().map(Listed::Object).collect(),
-                page.page_token.filter(|token| !token.is_empty()).map(|token| pager.advance(token)),
-            ),
-            Err(error) => (Vec::from_iter(pager.recover(error)?.map(Listed::Invalid)), Some(pager)),
-        }))
+        let list_prefix = (!prefix.is_empty()).then_some(prefix);
+        match self.client.list_paginated(list_prefix, pager.options(prefix)).await {
+            Ok(page) => {
+                let entries = page.result.objects.into_iter().map(Listed::Object).collect();
+                let token = page.page_token.filter(|token| !token.is_empty());
+                Ok(Some((entries, token.map(|token| pager.advance(token)))))
+            }
+            Err(error) => {
+                let skipped = pager.recover(error)?;
+                let entries = skipped.into_iter().map(Listed::Invalid).collect();
+                Ok(Some((entries, Some(pager))))
+            }
+        }
     }
 
+    /// Returns the matching objects sorted by path, and a listing with the invalid keys and the tables that
+    /// were seen on the way.
     pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, Listing)> {
         key(&pattern.prefix)?;
+
         let mut entries = self.entries(&pattern.prefix);
         let mut objects = Vec::new();
         let mut listing = Listing::default();
         while let Some(entry) = entries.next().await {
             match entry.map_err(|error| self.failed("list", &pattern.prefix, &error))? {
                 Listed::Object(meta) => {
-                    listing.tables.extend(Table::of_metadata(meta.location.as_ref()));
+                    if let Some(table) = Table::of_metadata(meta.location.as_ref()) {
+                        listing.tables.insert(table);
+                    }
                     if pattern.matches(meta.location.as_ref()) {
                         objects.push(self.object(meta)?);
                     }
@@ -172,17 +196,19 @@ impl Bucket {
             }
             pattern.check_count(objects.len() + listing.faults.len())?;
         }
+
         objects.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         listing.narrow_faults(pattern);
         Ok((objects, listing))
     }
 
-    /// A table in one of these directories, as far as the bucket's policy allows listing them.
+    /// Looks for a Delta, Iceberg or Hudi table in these directories, as far as the bucket's policy allows
+    /// listing them.
     pub(super) async fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
         for directory in directories {
             for (_, metadata, _) in FORMATS {
-                if let Some(table) = self.find_metadata(&format!("{directory}{metadata}/"), directory).await?
-                {
+                let path = format!("{directory}{metadata}/");
+                if let Some(table) = self.find_metadata(&path, directory).await? {
                     return Ok(Some(table));
                 }
             }
@@ -190,6 +216,7 @@ impl Bucket {
         Ok(None)
     }
 
+    /// Looks under `path` for a metadata file of a table in `directory`.
     async fn find_metadata(&self, path: &str, directory: &str) -> Result<Option<Table>> {
         let mut entries = self.entries(path).take(MAX_NAMES);
         while let Some(entry) = entries.next().await {
@@ -218,19 +245,15 @@ impl Bucket {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
+
         let options = GetOptions {
             if_match: Some(object.version.clone()),
             range: Some(range.into()),
             ..GetOptions::default()
         };
-        let unread = |error| self.failed("read", &object.path, &error);
-        self.client
-            .get_opts(&key(&object.path)?, options)
-            .await
-            .map_err(unread)?
-            .bytes()
-            .await
-            .map_err(unread)
+        let read_error = |error| self.failed("read", &object.path, &error);
+        let response = self.client.get_opts(&key(&object.path)?, options).await.map_err(read_error)?;
+        response.bytes().await.map_err(read_error)
     }
 
     pub(super) async fn create(&self, path: &str, content: Bytes) -> Result<bool> {
@@ -249,23 +272,30 @@ impl Bucket {
     }
 
     pub(super) async fn remove(&self, path: &str) -> Result<()> {
-        optional(self.client.delete(&key(path)?).await.map_err(|error| self.failed("delete", path, &error)))
-            .map(drop)
+        let deleted = self.client.delete(&key(path)?).await;
+        optional(deleted.map_err(|error| self.failed("delete", path, &error)))?;
+        Ok(())
     }
 
-    /// Creates a hidden object twice, for a store that ignores `If-None-Match` would not fence a stale sink.
+    /// Checks that objects can be created, and that the store refuses to create one twice. A store that
+    /// ignores `If-None-Match` would let a stale task of a sink overwrite its successor's file.
     pub(super) async fn check_writable(&self, directory: &str) -> Result<()> {
         let path = format!("{}/.embergrid-{:016x}.tmp", directory.trim_end_matches('/'), fastrand::u64(..));
         self.create(&path, Bytes::new()).await?;
         let is_replaced = self.create(&path, Bytes::new()).await;
-        // MinIO resets the connection after a failed precondition, which the client does not retry. A sink
-        // needs no permission to delete.
+
+        // The delete is tried twice: MinIO resets the connection after a failed precondition, and the client
+        // does not retry that. A failure is only logged, because a sink needs no permission to delete.
         let key = key(&path)?;
         if self.client.delete(&key).await.is_err()
             && let Err(error) = self.client.delete(&key).await
         {
-            tracing::warn!(error = %self.failed("delete", &path, &error), "failed to remove an empty test object");
+            tracing::warn!(
+                error = %self.failed("delete", &path, &error),
+                "failed to remove an empty test object"
+            );
         }
+
         if is_replaced? {
             return Err(Error::invalid("the object store ignores conditional writes (`If-None-Match`)")
                 .hint("sinks and backups need them; upgrade the store"));
@@ -280,11 +310,14 @@ impl Bucket {
         Ok(Object { path, size: meta.size, version })
     }
 
+    /// Translates an error of the client into one for the user.
     fn failed(&self, verb: &str, path: &str, error: &object_store::Error) -> Error {
         let what = format!("failed to {verb} s3://{}/{path}", self.name);
         let causes = std::iter::successors(error.source(), |&cause| cause.source());
         let innermost = causes.last().map(ToString::to_string).unwrap_or_default();
         let text = format!("{error} {innermost}");
+
+        // The path is removed first, so that a key such as `redirect.csv` does not match a diagnosis.
         let text = if path.is_empty() { text } else { text.replace(path, "") };
         match (error, DIAGNOSES.iter().find(|(mark, ..)| text.contains(mark))) {
             (object_store::Error::Precondition { .. }, _) => {
@@ -296,6 +329,7 @@ impl Bucket {
                 Error::not_found(format!("{what}: it does not exist"))
             }
             _ => {
+                // The cause is cut off before the XML of the store's reply.
                 let cause: String =
                     innermost.chars().take_while(|c| !matches!(c, '<' | '\n')).take(200).collect();
                 Error::unavailable(format!("{what}: {}", cause.trim_end_matches([' ', ':'])))

@@ -1,4 +1,4 @@
-//! Checks a file source before it is applied.
+//! Checks a file source before it is applied, by listing its files and reading the first records.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,46 +13,62 @@ use super::{
 };
 use crate::{adapter::Checked, definition::SourceDefinition, source::Item};
 
-/// The most files, and steps in each, that a check reads.
+/// The most files that a check reads.
 const CHECKED_FILES: usize = 8;
+/// The most reads in each of those files.
 const CHECKED_STEPS: usize = 32;
 
-/// Refuses a table, and a source that can read none of its first files. It warns of a bad file, or if there
-/// is none yet.
+/// Checks a source, and returns up to `preview` of its records.
+///
+/// The source is refused if its files belong to a Delta, Iceberg or Hudi table, or if none of its first files
+/// can be read. A single bad file, or the lack of any file, only gives a warning.
 pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
     let mut input = Input::new(source)?;
     let listing = input.list(BTreeSet::new(), 0).await?;
-    let files = Vec::from_iter(listing.files.iter().filter(|file| file.is_wanted).take(CHECKED_FILES));
+    let files: Vec<_> = listing.files.iter().filter(|file| file.is_wanted).take(CHECKED_FILES).collect();
+
+    // Even without a preview one record is read, to see that reading works.
+    let wanted_items = preview.max(1);
     let mut items = Vec::new();
     let mut faults = Vec::new();
     for file in &files {
-        match sample(&input, file, preview.max(1)).await {
+        match sample(&input, file, wanted_items).await {
             Ok(more) => items.extend(more),
             Err(error) if is_outdated(&error) => {}
             Err(error) => faults.push((file.name.clone(), error)),
         }
-        if items.len() >= preview.max(1) {
+        if items.len() >= wanted_items {
             break;
         }
     }
-    if let Some((path, error)) = faults.first().filter(|_| faults.len() == files.len()) {
+    if faults.len() == files.len()
+        && let Some((path, error)) = faults.first()
+    {
         return Err(error.clone().within(path));
     }
+
     items.truncate(preview);
-    let bad = faults.iter().chain(&listing.faults).next().map(|(path, error)| Finding::bad(path, error));
-    let finding = bad.or((!listing.has_match).then_some(Finding::NoMatch));
+    let finding = match faults.first().or(listing.faults.first()) {
+        Some((path, error)) => Some(Finding::bad(path, error)),
+        None if !listing.has_match => Some(Finding::NoMatch),
+        None => None,
+    };
     Ok(Checked { items, warning: finding.map(|finding| finding.text(&source.entry)) })
 }
 
+/// Reads the beginning of a file until it has at least `count` records. A Parquet file that is still being
+/// written gives none.
 async fn sample(input: &Input, file: &Arc<File>, count: usize) -> Result<Vec<Item>> {
     let mut items = Vec::new();
     if input.is_unfinished(file).await? {
         return Ok(items);
     }
+
     let mut reader = input.open(file, &file.name, CHUNK_BYTES).await?;
     if let Reader::Parquet(parquet) = &mut reader {
         parquet.show_records();
     }
+
     for _ in 0..CHECKED_STEPS {
         let Some(more) = reader.next().await? else { break };
         items.extend(more);

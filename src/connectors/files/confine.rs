@@ -1,7 +1,9 @@
-//! Confines file access to `connectors.roots`, and to the directories of one connection.
+//! Confines the file access of connectors to the directories in the setting `connectors.roots`, and to the
+//! directories of one connection.
 //!
-//! A path is resolved and checked, and then opened component by component without following links. So the
-//! check holds for the opened file, even if a link is swapped in meanwhile.
+//! Users choose the paths, so neither `..` nor a symbolic link may lead them to other files of the node. A
+//! path is first resolved and checked. The resolved path is then opened component by component, without
+//! following links. So the check holds for the opened file, even if a link is swapped in meanwhile.
 
 use std::{
     fs::File,
@@ -15,18 +17,19 @@ use rustix::fs::{Mode, OFlags, openat};
 
 use crate::{Options, backup_names};
 
-/// Without `NONBLOCK`, opening a FIFO would wait for a writer.
+/// The flags for opening one component of a path. Without `NONBLOCK`, opening a FIFO would wait for a writer.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK);
 
 /// The resolved directories that connectors may and may not use.
 pub(super) struct Confinement {
     roots: Vec<PathBuf>,
+    /// The node's data and secrets directories, which are forbidden even under a root.
     private: Vec<PathBuf>,
     scope: Option<Scope>,
     allows_backups: bool,
 }
 
-/// The limit for links in the directory of a connection.
+/// The directory of a connection, and the places to which links in it may lead.
 struct Scope {
     /// The directory as the connection names it.
     directory: PathBuf,
@@ -40,9 +43,8 @@ impl Scope {
     /// Whether `path` has no link below the directory, or leads into one of the targets.
     fn allows(&self, path: &Path, resolved: &Path) -> bool {
         let Ok(named) = path.strip_prefix(&self.directory) else { return false };
-        resolved
-            .strip_prefix(&self.resolved)
-            .is_ok_and(|found| found == named || self.targets.iter().any(|target| found.starts_with(target)))
+        let Ok(found) = resolved.strip_prefix(&self.resolved) else { return false };
+        found == named || self.targets.iter().any(|target| found.starts_with(target))
     }
 }
 
@@ -62,7 +64,8 @@ impl Confinement {
         Confinement { allows_backups, ..self }
     }
 
-    /// Narrows it to `directory`, in which links may lead only into the relative directories `targets`.
+    /// Narrows the confinement to `directory`, in which links may lead only into the relative directories
+    /// `targets`.
     pub(super) fn within(self, directory: &Path, targets: &[PathBuf]) -> Result<Self> {
         let scope = Scope {
             directory: directory.to_owned(),
@@ -77,7 +80,8 @@ impl Confinement {
         self.private.iter().any(|private| path.starts_with(private))
     }
 
-    /// The root that contains `resolved`. Errors show `path`, and not where its links lead.
+    /// Returns the root that contains `resolved`, or fails if that path is forbidden. Errors show the
+    /// unresolved `path`, so that they do not reveal where its links lead.
     pub(super) fn root_of(&self, resolved: &Path, path: &Path) -> Result<&Path> {
         if self.is_private(resolved) {
             return Err(Error::invalid(format!(
@@ -86,26 +90,37 @@ impl Confinement {
             ))
             .hint("connectors never use those; choose another directory"));
         }
-        let root = self.roots.iter().find(|root| resolved.starts_with(root)).ok_or_else(|| {
-            Error::invalid(format!("{} is not under `connectors.roots`", path.display()))
-                .hint("add its directory to `roots` in the `[connectors]` settings of the node, and restart the node")
-        })?;
-        Ok(root)
+
+        match self.roots.iter().find(|root| resolved.starts_with(root)) {
+            Some(root) => Ok(root),
+            None => Err(Error::invalid(format!("{} is not under `connectors.roots`", path.display())).hint(
+                "add its directory to `roots` in the `[connectors]` settings of the node, and restart \
+                 the node",
+            )),
+        }
     }
 
-    /// The path without links. Errors do not tell whether a file outside the roots or the scope exists.
+    /// Resolves the links in `path`, and checks that the result may be used.
+    ///
+    /// Errors do not reveal whether a file outside the roots or the scope exists.
     pub(super) fn resolve(&self, path: &Path) -> Result<PathBuf> {
+        // A missing path is judged by its nearest existing ancestor. So a forbidden path gives the same error
+        // whether it exists or not.
         let resolved = path.canonicalize();
         let (named, existing) = match &resolved {
             Ok(resolved) => (path, resolved.clone()),
             Err(_) => path
                 .ancestors()
-                .find_map(|above| Some((above, above.canonicalize().ok()?)))
+                .find_map(|ancestor| Some((ancestor, ancestor.canonicalize().ok()?)))
                 .unwrap_or((path, PathBuf::new())),
         };
-        if resolved.is_ok() || !self.roots.iter().any(|root| root == path) {
+
+        // The ancestors of a root are usually forbidden, but a missing root is reported as missing.
+        let is_missing_root = resolved.is_err() && self.roots.iter().any(|root| root == path);
+        if !is_missing_root {
             self.root_of(&existing, path)?;
         }
+
         if self.scope.as_ref().is_some_and(|scope| !scope.allows(named, &existing)) {
             let message = format!("{} leads through a symbolic link that is not allowed", path.display());
             return Err(Error::invalid(message).hint(
@@ -113,8 +128,9 @@ impl Confinement {
                  and a sink follows none",
             ));
         }
-        // The catalog keeps other connections away from the directory of a schedule, but it sees no links or
-        // mounts.
+
+        // The catalog keeps other connections away from the directory of a backup schedule, but it sees no
+        // links or mounts. So backups are also recognized here, by the names of their directories.
         if !self.allows_backups && existing.iter().filter_map(|name| name.to_str()).any(backup_names::is_name)
         {
             return Err(Error::invalid(format!(
@@ -125,14 +141,17 @@ impl Confinement {
                 "only a connection with `serves = \"backups\"` may use it; if it is no backup, rename it",
             ));
         }
+
         resolved.map_err(|error| failed("open", path, error))
     }
 
-    /// The target of a link, relative to the directory of the connection. The error does not tell whether a
-    /// target exists.
+    /// The target of a link, relative to the directory of the connection. The error does not reveal whether
+    /// the target exists.
     pub(super) fn target(&self, link: &Path) -> Result<String> {
         let relative = |resolved: PathBuf| {
-            Some(resolved.strip_prefix(&self.scope.as_ref()?.resolved).ok()?.to_str()?.to_owned())
+            let scope = self.scope.as_ref()?;
+            let target = resolved.strip_prefix(&scope.resolved).ok()?;
+            target.to_str().map(str::to_owned)
         };
         self.resolve(link).ok().and_then(relative).ok_or_else(|| {
             Error::invalid("it is a symbolic link whose target is missing or not allowed")
@@ -144,12 +163,15 @@ impl Confinement {
     pub(super) fn open(&self, path: &Path) -> Result<OwnedFd> {
         let resolved = self.resolve(path)?;
         let root = self.root_of(&resolved, path)?;
-        let mut below = resolved.components().skip(root.components().count());
-        rustix::fs::open(root, READ, Mode::empty())
-            .and_then(|root| {
-                below.try_fold(root, |at, name| openat(at, name.as_os_str(), READ, Mode::empty()))
-            })
-            .map_err(|error| failed("open", path, error))
+
+        // The resolved path has no links. If a component has become one since the check, `NOFOLLOW` makes its
+        // opening fail.
+        let open_error = |error| failed("open", path, error);
+        let mut opened = rustix::fs::open(root, READ, Mode::empty()).map_err(open_error)?;
+        for name in resolved.components().skip(root.components().count()) {
+            opened = openat(opened, name.as_os_str(), READ, Mode::empty()).map_err(open_error)?;
+        }
+        Ok(opened)
     }
 
     /// Opens a regular file for reading.
@@ -162,7 +184,7 @@ impl Confinement {
     }
 }
 
-/// The error of a file operation: `not_found` for a missing file.
+/// Translates the error of a file operation. A missing file gives `not_found`.
 pub(super) fn failed(verb: &str, path: &Path, error: impl Into<io::Error>) -> Error {
     let error = error.into();
     let message = format!("failed to {verb} {}: {error}", path.display());
@@ -176,15 +198,18 @@ pub(super) fn failed(verb: &str, path: &Path, error: impl Into<io::Error>) -> Er
 }
 
 impl Options {
-    /// The content of the file at an absolute path under `roots`, of at most `max_bytes`.
+    /// Reads the file at an absolute path under `roots`. Fails if it has more than `max_bytes`.
     pub(crate) fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         if !Path::new(path).is_absolute() {
             return Err(Error::invalid(format!("expected an absolute path, got `{path}`")));
         }
         let file = Confinement::new(self).open_file(path.as_ref())?;
+
+        // One byte more than the limit is read, to detect a longer file.
         let mut content = Vec::new();
         let read = file.take(max_bytes.saturating_add(1)).read_to_end(&mut content);
-        if read.map_err(|error| failed("read", path.as_ref(), error))? as u64 > max_bytes {
+        let length = read.map_err(|error| failed("read", path.as_ref(), error))?;
+        if length as u64 > max_bytes {
             return Err(Error::invalid(format!("{path} is larger than the limit of {max_bytes} bytes")));
         }
         Ok(content)
@@ -213,6 +238,7 @@ mod tests {
         let options =
             Options { roots: vec![at("root")], data_dir: Some(at("root/data")), ..Options::default() };
         let read = |path: &str, max_bytes| options.read_file(at(path).to_str().unwrap(), max_bytes);
+
         assert_eq!(read("root/in", 3).unwrap(), b"abc");
         assert!(read("root/inside", 2).is_err());
         for path in ["outside", "missing", "root/../outside", "root/out", "root/data/log", "root/log", "root"]

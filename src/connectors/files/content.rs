@@ -1,4 +1,12 @@
-//! The content of a text file: its bytes, decompressed and without a leading hole. All calls block.
+//! Reads the *content* of a text file: its bytes after decompression, and without a leading hole.
+//!
+//! A file source counts its offsets in the content, so a position in `app.log` stays valid when the log is
+//! rotated to `app.log.1.gz`. A *hole* is a run of zero bytes at the start of a file. It appears when
+//! logrotate's `copytruncate` empties a log, and a writer without `O_APPEND` goes on at its old offset.
+//!
+//! `Stored` reads the raw bytes from a disk or a bucket, and fails if the file is no longer as it was listed.
+//! [`Content`] adds the decompression of gzip and zstd, with limits against decompression bombs. All calls
+//! block.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Seek, Write},
@@ -20,12 +28,13 @@ use super::{
 
 /// The buffer of a reader that needs only the beginning of a file, and that of a decompressor.
 pub(super) const SMALL_BUFFER_BYTES: usize = 32 << 10;
-/// The first bytes of a log, which are compared after each read.
+/// The number of bytes at the start of a log that are compared after each read, to detect a rewrite.
 const GUARD_BYTES: u64 = 4 << 10;
-/// Decompression bombs: content may have so many times the size of its file, and so many bytes more.
+/// The limit against decompression bombs: the content may have `MAX_RATIO` times the size of its file, plus
+/// `FREE_BYTES`.
 const MAX_RATIO: u64 = 500;
 const FREE_BYTES: u64 = 64 << 20;
-/// The greatest compression ratio of a leading hole. gzip compresses zeros about 1,030 times.
+/// The same limit for a compressed leading hole. gzip compresses zeros about 1,030 times.
 const MAX_HOLE_RATIO: u64 = 1_100;
 const FREE_HOLE_BYTES: u64 = 4 << 30;
 /// zstd's window is at most 8 MiB, which allows for levels up to 19.
@@ -47,7 +56,7 @@ const UNSUPPORTED: [(&str, &[u8], &str); 10] = [
     ("tar", b"", ".tgz"),
 ];
 
-/// The store of a source, for blocking threads.
+/// The access of a blocking thread to the directory or the bucket of a source.
 #[derive(Clone)]
 pub(super) struct Access {
     pub(super) store: Store,
@@ -60,16 +69,15 @@ pub(super) struct Access {
 pub(super) struct LogBytes {
     /// The log's descriptor, if it is held open.
     pub(super) handle: Option<Arc<OpenFile>>,
-    /// The number of leading zero bytes. After `copytruncate`, a writer without `O_APPEND` goes on at its old
-    /// offset.
+    /// The number of leading zero bytes.
     pub(super) hole: u64,
-    /// The hash of the first bytes after them.
+    /// The hash of the first bytes after the hole. It changes if the log is truncated and written again.
     pub(super) guard: u64,
     /// Whether the log is known not to be compressed.
     pub(super) is_plain: bool,
 }
 
-/// The [guard](LogBytes::guard) of a log with `size` bytes after its hole.
+/// Computes the [guard](LogBytes::guard) of a log that has `size` bytes after its hole.
 pub(super) fn guard(file: &OpenFile, hole: u64, size: u64) -> Result<u64> {
     Ok(xxh3_64(&file.read(hole..hole + size.min(GUARD_BYTES))?))
 }
@@ -82,14 +90,18 @@ struct Stored {
 }
 
 impl Stored {
+    /// Reads exactly `length` bytes at the position. Fails with `conflict` if the file has changed.
     fn fetch(&self, length: u64) -> Result<bytes::Bytes> {
         let Stored { access: Access { store, stop }, file, position } = self;
         if stop.is_cancelled() {
             return Err(Error::unavailable("the source has stopped"));
         }
+
         let (bytes, is_same) = match &file.body {
             Body::Lake(object) => {
-                (Handle::current().block_on(store.read(object, *position..position + length))?, true)
+                // The store checks the object's version itself.
+                let bytes = Handle::current().block_on(store.read(object, *position..position + length))?;
+                (bytes, true)
             }
             Body::Log(log) => {
                 let handle = self.handle(log)?;
@@ -105,6 +117,7 @@ impl Stored {
         Ok(bytes)
     }
 
+    /// Returns the log's descriptor if it is held, and otherwise opens the log by its path.
     fn handle(&self, log: &LogBytes) -> Result<Arc<OpenFile>> {
         match (&log.handle, self.access.store.directory()) {
             (Some(handle), _) => Ok(handle.clone()),
@@ -118,7 +131,8 @@ impl Read for Stored {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.file.size.saturating_sub(self.position).min(buffer.len() as u64);
         if length > 0 {
-            buffer[..length as usize].copy_from_slice(&self.fetch(length).map_err(io::Error::other)?);
+            let bytes = self.fetch(length).map_err(io::Error::other)?;
+            buffer[..length as usize].copy_from_slice(&bytes);
             self.position += length;
         }
         Ok(length as usize)
@@ -135,9 +149,14 @@ impl<R: BufRead> Read for GzipMembers<R> {
             if length > 0 || buffer.is_empty() {
                 return Ok(length);
             }
+
+            // This member has ended. Another one may follow after the padding.
             skip_zeros(member.get_mut(), u64::MAX)?;
-            let has_next = !member.get_mut().fill_buf()?.is_empty();
-            self.0 = self.0.take().filter(|_| has_next).map(|member| GzDecoder::new(member.into_inner()));
+            if member.get_mut().fill_buf()?.is_empty() {
+                self.0 = None;
+            } else {
+                self.0 = self.0.take().map(|member| GzDecoder::new(member.into_inner()));
+            }
         }
         Ok(0)
     }
@@ -155,17 +174,21 @@ enum Stream {
 pub(super) struct Content {
     stream: Stream,
     pub(super) is_zstd: bool,
+    /// The number of bytes of content that were read or skipped.
     position: u64,
+    /// The position beyond which the file counts as a decompression bomb.
     limit: u64,
 }
 
 impl Content {
-    /// Detects compression by the first bytes. Each read from the store has `buffer_bytes`.
+    /// Opens a file, and detects its compression by the first bytes. Each read from the store fetches up to
+    /// `buffer_bytes`.
     pub(super) fn open(access: &Access, file: &Arc<File>, buffer_bytes: usize) -> Result<Self> {
         let stored = Stored { access: access.clone(), file: file.clone(), position: 0 };
         let mut stored = BufReader::with_capacity(file.size.min(buffer_bytes as u64) as usize, stored);
         let first = if file.is_plain() { &[] } else { stored.fill_buf().map_err(unreadable)? };
         check_format(&file.path, first)?;
+
         let is_zstd = first.starts_with(ZSTD);
         let stream = if first.starts_with(GZIP) {
             after_hole(Box::new(GzipMembers(Some(GzDecoder::new(stored)))), file.size)?
@@ -176,6 +199,7 @@ impl Content {
         } else {
             Stream::Plain(Box::new(stored))
         };
+
         Ok(Content {
             stream,
             is_zstd,
@@ -188,18 +212,20 @@ impl Content {
         matches!(self.stream, Stream::Compressed(_))
     }
 
-    /// Passes on the bytes up to a position, or up to the end.
+    /// Passes the bytes to `take`, up to the position `upto` or the end of the content.
     pub(super) fn scan(&mut self, upto: u64, mut take: impl FnMut(&[u8])) -> Result<()> {
         let reader: &mut dyn BufRead = match &mut self.stream {
             Stream::Plain(reader) => reader,
             Stream::Compressed(reader) => reader,
         };
+
         while self.position < upto {
             let bytes = reader.fill_buf().map_err(unreadable)?;
             let length = (upto - self.position).min(bytes.len() as u64) as usize;
             if length == 0 {
                 break;
             }
+
             take(&bytes[..length]);
             reader.consume(length);
             self.position += length as u64;
@@ -211,17 +237,19 @@ impl Content {
     }
 
     fn skip_to(&mut self, position: u64) -> Result<()> {
+        // A plain file can seek beyond its buffer. A compressed one has to be decompressed up to there.
         if let Stream::Plain(reader) = &mut self.stream
             && position > reader.get_ref().position
         {
             let buffered = reader.buffer().len();
             reader.consume(buffered);
-            (reader.get_mut().position, self.position) = (position, position);
+            reader.get_mut().position = position;
+            self.position = position;
         }
         self.scan(position, |_| {})
     }
 
-    /// The bytes from a position that was not passed yet; fewer at the end.
+    /// Reads `length` bytes, or fewer at the end. `position` must not lie before the reader's own.
     pub(super) fn read(&mut self, position: u64, length: usize) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.skip_to(position)?;
@@ -229,26 +257,35 @@ impl Content {
         Ok(bytes)
     }
 
-    /// Recompresses the rest into a temporary file with gzip, whose decoder has a window of only 32 KiB. Drop
-    /// the reader after an error.
+    /// Frees the window of a zstd decoder, by recompressing the rest of the content into a temporary file
+    /// with gzip, whose window has only 32 KiB. The reader must be dropped after an error.
     pub(super) fn spill(&mut self, scratch: &Scratch) -> Result<()> {
         let start = self.position;
         let capacity = scratch.capacity().map_err(Scratch::failed)?;
         let mut encoder = GzEncoder::new(scratch.file(), Compression::fast());
-        while let bytes @ [_, ..] = &self.read(self.position, SMALL_BUFFER_BYTES)?[..] {
-            let written = encoder.write_all(bytes).and_then(|()| encoder.get_mut().stream_position());
-            if written.map_err(Scratch::failed)? > capacity {
+
+        loop {
+            let bytes = self.read(self.position, SMALL_BUFFER_BYTES)?;
+            if bytes.is_empty() {
+                break;
+            }
+            encoder.write_all(&bytes).map_err(Scratch::failed)?;
+            let written = encoder.get_mut().stream_position().map_err(Scratch::failed)?;
+            if written > capacity {
                 return Err(Scratch::failed(io::ErrorKind::StorageFull.into()));
             }
         }
+
         let mut file = encoder.finish().map_err(Scratch::failed)?;
         file.rewind().map_err(Scratch::failed)?;
         self.stream = Stream::Compressed(BufReader::new(Box::new(GzDecoder::new(BufReader::new(file)))));
-        (self.position, self.is_zstd) = (start, false);
+        self.position = start;
+        self.is_zstd = false;
         Ok(())
     }
 
-    /// The offset at `upto`, or at an earlier end, given that at `from`.
+    /// Computes the offset, that is the length and the checksum, at the position `upto` or at an earlier end.
+    /// The checksum continues from the known offset `from`, so the bytes before that are skipped.
     pub(super) fn offset(mut self, from: Offset, upto: u64) -> Result<Offset> {
         let mut checksum = Checksum::at(from);
         self.skip_to(from.major)?;
@@ -257,6 +294,7 @@ impl Content {
     }
 }
 
+/// Makes a stream of a decompressor's output, without its leading zero bytes.
 fn after_hole(decoder: Box<dyn Read + Send + Sync>, file_size: u64) -> Result<Stream> {
     let mut reader = BufReader::with_capacity(SMALL_BUFFER_BYTES, decoder);
     let limit = file_size.saturating_mul(MAX_HOLE_RATIO).saturating_add(FREE_HOLE_BYTES);
@@ -287,6 +325,7 @@ fn skip_zeros(reader: &mut impl BufRead, limit: u64) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Refuses Parquet and the unsupported compressions, which are recognized by the path or the first bytes.
 fn check_format(path: &str, first: &[u8]) -> Result<()> {
     if first.starts_with(b"PAR1\x15") {
         return Err(
@@ -294,7 +333,8 @@ fn check_format(path: &str, first: &[u8]) -> Result<()> {
         );
     }
     for (name, magic, extension) in UNSUPPORTED {
-        if path.ends_with(extension) || !magic.is_empty() && first.starts_with(magic) {
+        let has_magic = !magic.is_empty() && first.starts_with(magic);
+        if path.ends_with(extension) || has_magic {
             return Err(Error::invalid(format!("it is compressed with {name}"))
                 .hint("use gzip or zstd, or narrow `path`"));
         }
@@ -307,7 +347,7 @@ fn bomb() -> Error {
         .hint("store it uncompressed")
 }
 
-/// The store's own error, or else the decompressor's.
+/// Unwraps an error of the store that has passed through `io::Read`. Any other error is the decompressor's.
 fn unreadable(error: io::Error) -> Error {
     error.downcast().unwrap_or_else(|error| {
         Error::invalid(format!("failed to decompress it: {error}"))

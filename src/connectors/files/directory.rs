@@ -1,4 +1,10 @@
-//! The directory of a `files` connection. All calls block.
+//! The directory of a `files` connection: the backend of a [`Store`](super::Store) for a local disk.
+//!
+//! It gives files the semantics of an object store: a file appears atomically and only if its name is free,
+//! and a read fails if the file has changed since it was listed. Every path is checked by a [`Confinement`],
+//! which keeps it within the directories that the node and the connection allow.
+//!
+//! All calls block, so async code goes through [`Directory::run`].
 
 use std::{
     collections::BTreeSet,
@@ -78,24 +84,27 @@ impl Directory {
         blocking(move || work(&directory)).await
     }
 
-    /// Checks that it exists and may be read.
+    /// Checks that the directory exists and may be read.
     pub(super) fn check(&self) -> Result<()> {
         let resolved = self.confinement().resolve(&self.path)?;
         fs::read_dir(resolved).map(drop).map_err(|error| failed("list", &self.path, error))
     }
 
+    /// The full path of a relative one. Fails if `path` is not a valid relative path.
     pub(super) fn join(&self, path: &str) -> Result<PathBuf> {
-        Pattern::check_relative(path).map(|()| self.path.join(path))
+        Pattern::check_relative(path)?;
+        Ok(self.path.join(path))
     }
 
-    /// A table in one of these relative directories, or above them within `connectors.roots`.
+    /// Looks for a Delta, Iceberg or Hudi table in these relative directories, and above them within
+    /// `connectors.roots`.
     pub(super) fn find_table(&self, directories: &[String]) -> Result<Option<Table>> {
         let within = self.for_reading()?;
         let roots = self.confinement();
         let resolved: Vec<_> =
             directories.iter().filter_map(|path| within.resolve(&self.path.join(path)).ok()).collect();
-        let all: BTreeSet<_> = resolved.iter().flat_map(|path| path.ancestors()).collect();
-        Ok(all.into_iter().filter(|path| roots.root_of(path, path).is_ok()).find_map(Table::at))
+        let ancestors: BTreeSet<_> = resolved.iter().flat_map(|path| path.ancestors()).collect();
+        Ok(ancestors.into_iter().filter(|path| roots.root_of(path, path).is_ok()).find_map(Table::at))
     }
 
     /// Opens the file with this [`file_id`]. Fails with `conflict` if the path names another one now.
@@ -119,30 +128,38 @@ impl Directory {
     }
 
     pub(super) fn find(&self, path: &str) -> Result<Option<Object>> {
+        // A directory that is not mounted is an error, and must not look like a missing file.
         self.check()?;
-        optional(self.open(path))?.map(|file| Ok(object(path.to_owned(), &file.metadata()?))).transpose()
+        let Some(file) = optional(self.open(path))? else { return Ok(None) };
+        Ok(Some(object(path.to_owned(), &file.metadata()?)))
     }
 
     pub(super) fn read(&self, expected: &Object, range: Range<u64>) -> Result<Bytes> {
         let file = self.open(&expected.path)?;
         let bytes = file.read(range.start..range.end.min(expected.size))?;
+        // The version is checked after the read, so that a write during the read is noticed too.
         if version(&file.metadata()?) != expected.version {
             return Err(Error::conflict(format!("the file `{}` has changed", expected.path)));
         }
         Ok(bytes.into())
     }
 
-    /// Writes a hidden file and links it to its name, which fails if that exists.
+    /// Creates a file atomically. Returns false if it exists.
+    ///
+    /// The content is written to a hidden file, which is then hard-linked to its name. Unlike a rename, the
+    /// link fails if that name is taken.
     pub(super) fn create(&self, path: &str, content: &[u8]) -> Result<bool> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let full = self.join(path)?;
         let directory = self.create_directories(parent)?;
+
         let linked = with_temporary(&directory, |mut file, temporary| {
             file.write_all(content)?;
             file.sync_all()?;
             let is_new = match linkat(&directory, temporary, &directory, name, AtFlags::empty()) {
+                Ok(()) => true,
                 Err(Errno::EXIST) => false,
-                linked => linked.map(|()| true)?,
+                Err(error) => return Err(error.into()),
             };
             fsync(&directory)?;
             Ok(is_new)
@@ -164,39 +181,41 @@ impl Directory {
         let full = self.join(path)?;
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-        let parent = self.for_writing()?.open(&self.path.join(parent));
-        optional(
-            parent.and_then(|parent| {
-                unlinkat(parent, name, flags).map_err(|error| failed("delete", &full, error))
-            }),
-        )
-        .map(drop)
+
+        let Some(parent) = optional(self.for_writing()?.open(&self.path.join(parent)))? else {
+            return Ok(());
+        };
+        optional(unlinkat(parent, name, flags).map_err(|error| failed("delete", &full, error)))?;
+        Ok(())
     }
 
+    /// Creates a relative directory and its missing parents durably, and opens it.
     fn create_directories(&self, path: &str) -> Result<OwnedFd> {
         let confinement = self.for_writing()?;
         let mut full = self.path.to_path_buf();
         let mut directory = confinement.open(&full)?;
         let mode = Mode::from_raw_mode(if self.serves_backups { 0o700 } else { 0o777 });
+
         for name in path.split('/').filter(|name| !name.is_empty()) {
             full.push(name);
             match mkdirat(&directory, name, mode) {
+                Ok(()) => fsync(&directory).map_err(|error| failed("create", &full, error))?,
                 Err(Errno::EXIST) => {}
-                made => {
-                    made.and_then(|()| fsync(&directory)).map_err(|error| failed("create", &full, error))?
-                }
+                Err(error) => return Err(failed("create", &full, error)),
             }
             directory = confinement.open(&full)?;
         }
         Ok(directory)
     }
 
-    /// Tries a file and a hard link in the directory, or in the nearest one above it that exists.
+    /// Checks that [`create`](Self::create) can work, by making a file and a hard link in the directory, or
+    /// in its nearest ancestor that exists.
     pub(super) fn check_writable(&self, path: &str) -> Result<()> {
         self.check()?;
         let full = self.join(path)?;
         let existing = full.ancestors().find(|above| above.exists()).unwrap_or(&self.path);
         let directory = self.for_writing()?.open(existing)?;
+
         let tried = with_temporary(&directory, |_, temporary| {
             let link = format!("{temporary}.link");
             linkat(&directory, temporary, &directory, &link, AtFlags::empty())?;
@@ -210,10 +229,13 @@ impl Directory {
 fn with_temporary<T>(directory: &OwnedFd, work: impl FnOnce(File, &str) -> io::Result<T>) -> io::Result<T> {
     let name = format!(".embergrid-{:016x}.tmp", fastrand::u64(..));
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let done = work(openat(directory, &name, flags, Mode::from_raw_mode(0o666))?.into(), &name);
+    let file = openat(directory, &name, flags, Mode::from_raw_mode(0o666))?;
+    let result = work(file.into(), &name);
+
+    // An error of the work takes precedence over one of the cleanup.
     match unlinkat(directory, &name, AtFlags::empty()).map_err(io::Error::from) {
-        Err(error) if done.is_ok() && error.kind() != ErrorKind::NotFound => Err(error),
-        _ => done,
+        Err(error) if result.is_ok() && error.kind() != ErrorKind::NotFound => Err(error),
+        _ => result,
     }
 }
 
@@ -228,7 +250,7 @@ impl OpenFile {
         self.file.metadata().map_err(|error| failed("read", &self.path, error))
     }
 
-    /// The bytes of a range; fewer if the file ends before.
+    /// Reads the bytes of a range, or fewer if the file ends before.
     pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>> {
         let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
         let mut length = 0;
@@ -243,17 +265,23 @@ impl OpenFile {
         Ok(bytes)
     }
 
-    /// The number of zero bytes at its start, at most `size`. A sparse hole is skipped without reading it.
+    /// Counts the zero bytes at the start of the file, up to `size`.
     pub(super) fn leading_zeros(&self, size: u64) -> Result<u64> {
+        // A sparse hole is skipped without reading it. `ENXIO` says that the file has no data at all.
         let mut zeros = match seek(&self.file, SeekFrom::Data(0)) {
+            Ok(data_start) => data_start.min(size),
             Err(Errno::NXIO) => size,
-            data => data.unwrap_or(0).min(size),
+            Err(_) => 0,
         };
+
         loop {
             let bytes = self.read(zeros..size.min(zeros + (16 << 10)))?;
+            if bytes.is_empty() {
+                return Ok(zeros);
+            }
             match bytes.iter().position(|byte| *byte != 0) {
-                None if !bytes.is_empty() => zeros += bytes.len() as u64,
-                more => return Ok(zeros + more.unwrap_or(0) as u64),
+                Some(index) => return Ok(zeros + index as u64),
+                None => zeros += bytes.len() as u64,
             }
         }
     }
@@ -268,6 +296,7 @@ pub(super) fn file_id(metadata: &Metadata) -> u64 {
     xxh3_64(&[metadata.dev().to_le_bytes(), metadata.ino().to_le_bytes()].concat())
 }
 
+/// The version of a file on disk, which stands in for an ETag: its size and the time of its last write.
 pub(super) fn version(metadata: &Metadata) -> String {
     format!("{}-{}.{:09}", metadata.len(), metadata.mtime(), metadata.mtime_nsec())
 }
@@ -304,8 +333,10 @@ mod tests {
         let options = Arc::new(Options { roots: vec![top.path().into()], ..Options::default() });
         let [whole, listed] = [None, Some(vec!["own".into()])]
             .map(|paths| Directory::new(&options, &connection(&at("mount"), paths)));
+
         assert!(whole.open("own/near/1").is_ok() && listed.open("own/1").is_ok());
         assert!(listed.create("own/new/1", b"x").unwrap());
+
         for refused in [
             whole.list(&Pattern::new("own/far/*").unwrap()).map(drop),
             whole.open("own/far/1").map(drop),
@@ -333,11 +364,13 @@ mod tests {
         let other = Directory::new(&options, &connection(&link, None));
         let [metadata, rows, new] = ["metadata.json", "0000-0000.rows", "new"]
             .map(|name| format!("daily/20250301T023000.005Z-1a2b3c4d/{name}"));
+
         assert!(
             own.create(&metadata, b"x").unwrap()
                 && own.create(&rows, b"x").unwrap()
                 && own.open(&rows).is_ok()
         );
+
         for refused in [
             other.open(&rows).map(drop),
             other.create(&new, b"x").map(drop),
@@ -356,11 +389,13 @@ mod tests {
         let directory = Directory::new(&options, &connection(top.path(), None));
         directory.check_writable("a/b").unwrap();
         assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
+
         assert!(directory.create("a/b/1", b"first").unwrap());
         assert!(!directory.create("a/b/1", b"second").unwrap());
         assert_eq!(directory.list(&Pattern::new("a/**/*").unwrap()).unwrap().0[0].path, "a/b/1");
         let found = directory.find("a/b/1").unwrap().unwrap();
         assert_eq!(directory.read(&found, 1..4).unwrap(), "irs");
+
         fs::write(top.path().join("a/b/1"), "changed").unwrap();
         assert_eq!(directory.read(&found, 1..4).unwrap_err().class, Class::Conflict);
         assert_eq!(directory.find("a/c/1").unwrap(), None);

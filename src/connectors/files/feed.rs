@@ -1,4 +1,17 @@
-//! Reads the open splits of a file source: one after another, or merged by event time.
+//! Reads the open files of a file source, and passes their records on to the partitions.
+//!
+//! Each open file is a *split* with a [`Cursor`]. The source's task lists its files, and then lets the
+//! [`Feed`] read for one [`Round`], until the next listing is due. A cursor reads up to its *goal*, the
+//! version of the file that a listing has shown, and only then takes a later version. The [`Registry`] of
+//! known files is told how far each was read.
+//!
+//! The splits are read in one of two ways:
+//!
+//! - One after another, in the order of their opening. The records of one file are committed before those of
+//!   the next are sent.
+//! - Merged by event time, for a map with rolling features. The merge says which split it needs next. It
+//!   needs the first event of every split before any can pass, and there may be a thousand. So with many
+//!   files, a small *sample* of each is read first, and its reader is closed until that sample has passed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,16 +32,18 @@ use super::{
 };
 use crate::source::{Item, MergeWriter, SourceTask, SplitWriter};
 
-/// In a merge of more files, a reader is opened only when a sample of its records has passed. With more
-/// readers, each is [released](Reader::release) after its turn, so only this many keep pages or zstd windows.
+/// A merge of more files than this begins each with a sample. And with more open readers than this, each is
+/// [released](Reader::release) after its read, so only this many keep Parquet pages or zstd windows in
+/// memory.
 const FEW_FILES: usize = 16;
-/// So many readers are a burden if each has a temporary file.
+/// With this many open readers, no further one is kept after its sample, because each may hold a temporary
+/// file.
 const MANY_READERS: usize = 256;
 
 /// The open splits.
 #[derive(Default)]
 pub(super) struct Feed {
-    /// None if files are read in turn.
+    /// `None` if the files are read one after another.
     pub(super) merge: Option<MergeWriter>,
     cursors: BTreeMap<SplitId, Cursor>,
     /// The splits that have yet to be read in this pass. Passes keep a busy file from starving later ones.
@@ -37,6 +52,7 @@ pub(super) struct Feed {
     last_read: Option<SplitId>,
 }
 
+/// The state of reading one split.
 struct Cursor {
     /// The file's key in the registry.
     key: u64,
@@ -46,7 +62,7 @@ struct Cursor {
     /// The time of the listing that gave the last goal.
     seen_us: u64,
     reader: Option<Reader>,
-    /// Whether the merge has got a sample.
+    /// Whether the merge has got any records of this split.
     has_begun: bool,
 }
 
@@ -60,6 +76,7 @@ struct Turn {
 
 /// The result of one read.
 enum Step {
+    /// Some records, and the offset up to which the file is now read.
     Records(Vec<Item>, Offset),
     /// The goal is reached, or the file is set aside.
     End,
@@ -67,20 +84,30 @@ enum Step {
     Outdated,
 }
 
-/// The reading between two listings.
+/// The context of the reading between two listings. Times are monotonic, in microseconds.
 pub(super) struct Round<'a> {
     pub(super) task: &'a SourceTask,
     pub(super) input: &'a Input,
     pub(super) registry: &'a mut Registry,
     pub(super) listing: &'a Listing,
+    /// The time of the listing.
     pub(super) listed_us: u64,
+    /// The time at which the round ends.
     pub(super) until_us: u64,
+}
+
+impl Round<'_> {
+    fn has_time_left(&self) -> bool {
+        self.task.mono_us() < self.until_us
+    }
 }
 
 impl Feed {
     /// Merges the splits from now on.
     pub(super) fn merge_by(&mut self, mut merge: MergeWriter) {
-        self.cursors.values().for_each(|cursor| merge.open(cursor.writer.clone()));
+        for cursor in self.cursors.values() {
+            merge.open(cursor.writer.clone());
+        }
         self.merge = Some(merge);
     }
 
@@ -88,9 +115,12 @@ impl Feed {
         self.cursors.keys()
     }
 
+    /// Adds the split of the file that has this key in the registry.
     pub(super) fn open(&mut self, key: u64, writer: SplitWriter) {
         let writer = Arc::new(writer);
-        self.merge.iter_mut().for_each(|merge| merge.open(writer.clone()));
+        if let Some(merge) = &mut self.merge {
+            merge.open(writer.clone());
+        }
         self.cursors.insert(
             writer.id(),
             Cursor { key, writer, goal: None, seen_us: 0, reader: None, has_begun: false },
@@ -98,18 +128,28 @@ impl Feed {
     }
 
     pub(super) fn close(&mut self, id: SplitId) {
-        self.merge.iter_mut().for_each(|merge| merge.close(id));
+        if let Some(merge) = &mut self.merge {
+            merge.close(id);
+        }
         self.cursors.remove(&id);
     }
 
-    /// After a listing: drops the readers of replaced files, and tells the registry what is committed.
+    /// Drops the readers of the files that a new listing shows as replaced, and tells the registry which
+    /// splits are committed. It is called after each listing.
     pub(super) fn synchronize(&mut self, registry: &mut Registry) {
         for (id, cursor) in &mut self.cursors {
             let Some(entry) = registry.entries.get_mut(&cursor.key) else { continue };
-            let both = entry.unread().zip(cursor.goal.as_ref());
-            if !both.is_some_and(|(file, goal)| file.version == goal.version || file.extends(goal)) {
-                (cursor.goal, cursor.reader) = (None, None);
+
+            // A goal stays valid while its file is unchanged or has only grown.
+            let is_goal_valid = match (entry.unread(), &cursor.goal) {
+                (Some(file), Some(goal)) => file.version == goal.version || file.extends(goal),
+                _ => false,
+            };
+            if !is_goal_valid {
+                cursor.goal = None;
+                cursor.reader = None;
             }
+
             if let Some(split) = &mut entry.split {
                 let is_held = self.merge.as_ref().is_some_and(|merge| merge.holds(*id));
                 split.is_committed = !is_held && cursor.writer.first_pending().is_none();
@@ -119,11 +159,15 @@ impl Feed {
         }
     }
 
-    /// While files wait for a split, a merge stops at their first event until a split closes. Returns false
-    /// if it has to go on, since none will.
+    /// Stops the merge at `first_waiting`, the first event of the files that wait for a split, so that no
+    /// later event overtakes theirs.
+    ///
+    /// Returns false if the merge has to go on nevertheless. That happens when it has reached this event and
+    /// no open file is done: no split would ever close to make way for the waiting files.
     pub(super) fn hold_back(&mut self, registry: &Registry, first_waiting: Option<SortKey>) -> bool {
         let Some(merge) = &mut self.merge else { return true };
         merge.set_horizon(first_waiting);
+
         let is_done = |(id, cursor): (&SplitId, &Cursor)| {
             !merge.holds(*id)
                 && registry.entries.get(&cursor.key).is_some_and(|entry| entry.mark.extent != Extent::Unread)
@@ -142,16 +186,18 @@ impl Feed {
 
     /// The stored bytes that are yet to be read.
     pub(super) fn lag(&self, registry: &Registry, input: &Input) -> u64 {
-        let unread = |cursor: &Cursor| {
+        let unread_bytes = |cursor: &Cursor| {
             let entry = registry.entries.get(&cursor.key)?;
             let file = readable(entry, input)?;
-            let known = if file.is_plain() { entry.mark.end.major } else { 0 };
-            Some(
-                file.size
-                    .saturating_sub(cursor.reader.as_ref().map_or(known, |reader| reader.bytes_read(file))),
-            )
+            let read_bytes = match &cursor.reader {
+                Some(reader) => reader.bytes_read(file),
+                // Only in a plain log is an offset also a position in the stored bytes.
+                None if file.is_plain() => entry.mark.end.major,
+                None => 0,
+            };
+            Some(file.size.saturating_sub(read_bytes))
         };
-        self.cursors.values().filter_map(unread).sum()
+        self.cursors.values().filter_map(unread_bytes).sum()
     }
 
     /// Reads until the round ends, or nothing is left. Returns whether there were records.
@@ -159,16 +205,21 @@ impl Feed {
         if self.merge.is_some() { self.read_merged(round).await } else { self.read_in_turn(round).await }
     }
 
+    /// Reads each split up to its goal, one after another. A pass over the splits may span several rounds.
     async fn read_in_turn(&mut self, round: &mut Round<'_>) -> Result<bool> {
         if self.pass.is_empty() {
             self.pass.extend(self.cursors.keys());
         }
+
         let mut has_read = false;
-        while let Some(&id) = self.pass.front().filter(|_| round.task.mono_us() < round.until_us) {
+        while let Some(&id) = self.pass.front()
+            && round.has_time_left()
+        {
             let step = match self.cursors.get_mut(&id) {
                 Some(cursor) => {
                     cursor.step(round, Turn { chunk_bytes: CHUNK_BYTES, releases: false }).await?
                 }
+                // The split was closed during the pass.
                 None => Step::End,
             };
             match step {
@@ -176,67 +227,87 @@ impl Feed {
                     has_read |= !items.is_empty();
                     self.send(id, items, end, round.registry).await;
                 }
-                Step::End => _ = self.pass.pop_front(),
+                Step::End => {
+                    self.pass.pop_front();
+                }
                 Step::Outdated => break,
             }
         }
         Ok(has_read)
     }
 
+    /// Queues the records of a split, and notes that it is read up to `end`.
     async fn send(&mut self, id: SplitId, items: Vec<Item>, end: Offset, registry: &mut Registry) {
-        let earlier = self.last_read.replace(id).filter(|earlier| *earlier != id);
-        if let Some(Cursor { writer, .. }) = earlier.and_then(|earlier| self.cursors.get(&earlier)) {
+        // Records keep their order only within a split. The previous file is committed first, so that its
+        // version of a row cannot overwrite the one in this file.
+        if let Some(previous_id) = self.last_read.replace(id)
+            && previous_id != id
+            && let Some(Cursor { writer, .. }) = self.cursors.get(&previous_id)
+        {
             writer.drain().await;
         }
-        if let Some(Cursor { key, writer, .. }) = self.cursors.get(&id) {
-            writer.send(items).await;
-            writer.advance(end);
-            registry.entries.entry(*key).and_modify(|entry| entry.advance(end));
+
+        let Some(Cursor { key, writer, .. }) = self.cursors.get(&id) else { return };
+        writer.send(items).await;
+        writer.advance(end);
+        if let Some(entry) = registry.entries.get_mut(key) {
+            entry.advance(end);
         }
     }
 
+    /// Reads the splits that the merge asks for, until it asks for none or the round ends.
     async fn read_merged(&mut self, round: &mut Round<'_>) -> Result<bool> {
         let Feed { merge: Some(merge), cursors, .. } = self else { return Ok(false) };
         let logs = by_log(cursors, round);
-        logs.iter().for_each(|log| set_tails(log, cursors, merge, round));
+        for log in &logs {
+            set_tails(log, cursors, merge, round);
+        }
+
         let mut has_read = false;
         let is_crowded = cursors.len() > FEW_FILES;
         loop {
             merge.flush(round.listed_us).await;
+
             let readers = cursors.values().filter(|cursor| cursor.reader.is_some()).count();
-            let wanted = merge.wanted().next().filter(|_| round.task.mono_us() < round.until_us);
-            let Some((id, cursor)) = wanted.and_then(|id| Some((id, cursors.get_mut(&id)?))) else {
+            let Some(id) = merge.wanted().next() else { return Ok(has_read) };
+            if !round.has_time_left() {
                 return Ok(has_read);
-            };
+            }
+            let Some(cursor) = cursors.get_mut(&id) else { return Ok(has_read) };
+
             let is_sample = is_crowded && !cursor.has_begun;
             let chunk_bytes = if is_sample { SAMPLE_BYTES } else { merge.chunk_bytes() };
-            let releases = !is_sample && readers + usize::from(cursor.reader.is_none()) > FEW_FILES;
+            let readers_after = if cursor.reader.is_some() { readers } else { readers + 1 };
+            let releases = !is_sample && readers_after > FEW_FILES;
             match cursor.step(round, Turn { chunk_bytes, releases }).await? {
                 Step::Records(mut items, mut end) => {
-                    // The merge ranks the first event of a split once it has seen the second.
-                    let second = (0..items.len()).filter(|at| merge.sort_key(&items[*at]).is_some()).nth(1);
-                    if let Some(second) = second.filter(|_| is_sample) {
-                        items.truncate(second + 1);
-                        end = items[second].offset;
-                    }
-                    match &mut cursor.reader {
-                        Some(Reader::Parquet(parquet))
-                            if is_sample && readers < MANY_READERS && parquet.is_worth_keeping() =>
-                        {
-                            parquet.seek(end)
+                    // A sample is cut after its second event, because the merge ranks the first event of a
+                    // split once it has seen the second.
+                    let second_event =
+                        (0..items.len()).filter(|index| merge.sort_key(&items[*index]).is_some()).nth(1);
+                    if is_sample {
+                        if let Some(index) = second_event {
+                            items.truncate(index + 1);
+                            end = items[index].offset;
                         }
-                        reader if is_sample => *reader = None,
-                        _ => {}
+                        cursor.end_sample(end, readers);
                     }
+
                     cursor.has_begun = true;
                     has_read |= !items.is_empty();
                     merge.push(id, items, end, cursor.seen_us);
-                    round.registry.entries.entry(cursor.key).and_modify(|entry| entry.advance(end));
+                    if let Some(entry) = round.registry.entries.get_mut(&cursor.key) {
+                        entry.advance(end);
+                    }
                 }
-                Step::End => logs
-                    .iter()
-                    .filter(|log| log.contains(&id))
-                    .for_each(|log| set_tails(log, cursors, merge, round)),
+                Step::End => {
+                    // The next rotation of the same log may enter the merge now.
+                    for log in &logs {
+                        if log.contains(&id) {
+                            set_tails(log, cursors, merge, round);
+                        }
+                    }
+                }
                 Step::Outdated => return Ok(has_read),
             }
         }
@@ -244,26 +315,43 @@ impl Feed {
 }
 
 impl Cursor {
-    /// Makes the listed version its goal, unless it has one. Returns the state of its split.
+    /// Makes the listed version of the file the cursor's goal, unless it has one. Returns whether the split
+    /// has or may get further records.
     fn aim(&mut self, round: &Round<'_>) -> Tail {
         let Some(entry) = round.registry.entries.get(&self.key) else { return Tail::Finished };
         if self.goal.is_none()
             && let Some(file) = readable(entry, round.input)
         {
-            (self.goal, self.seen_us) = (Some(file.clone()), round.listed_us);
+            self.goal = Some(file.clone());
+            self.seen_us = round.listed_us;
+        }
+
+        if self.goal.is_some() {
+            return Tail::Behind;
         }
         match &entry.file {
-            _ if self.goal.is_some() => Tail::Behind,
             Some(file) if !file.is_complete => Tail::AtEnd,
             _ => Tail::Finished,
         }
     }
 
+    /// Closes the reader after a sample that ends at `end`. A Parquet file that had to be sorted stays open
+    /// if possible, since opening it again would repeat the sort.
+    fn end_sample(&mut self, end: Offset, open_readers: usize) {
+        match &mut self.reader {
+            Some(Reader::Parquet(parquet)) if open_readers < MANY_READERS && parquet.is_worth_keeping() => {
+                parquet.seek(end);
+            }
+            _ => self.reader = None,
+        }
+    }
+
+    /// Reads once towards the goal. Any result but records ends the goal, and closes the reader.
     async fn step(&mut self, round: &mut Round<'_>, turn: Turn) -> Result<Step> {
         self.aim(round);
-        let (Some(file), Some(entry)) = (self.goal.clone(), round.registry.entries.get_mut(&self.key)) else {
-            return Ok(Step::End);
-        };
+        let Some(file) = self.goal.clone() else { return Ok(Step::End) };
+        let Some(entry) = round.registry.entries.get_mut(&self.key) else { return Ok(Step::End) };
+
         let step = match self.next(&file, entry, round.input, turn).await {
             Ok(Some((items, end))) => {
                 round.input.inspector.clear(&file);
@@ -275,12 +363,19 @@ impl Cursor {
                 Step::End
             }
             Err(error) if is_outdated(&error) => Step::Outdated,
-            Err(error) => round.input.set_aside(&file, error).map(|()| Step::End)?,
+            Err(error) => {
+                round.input.set_aside(&file, error)?;
+                Step::End
+            }
         };
-        (self.goal, self.reader) = (None, None);
+
+        self.goal = None;
+        self.reader = None;
         Ok(step)
     }
 
+    /// Returns the next records and the offset after them, or `None` at the end. Opens the reader if
+    /// necessary.
     async fn next(
         &mut self,
         file: &Arc<File>,
@@ -297,6 +392,7 @@ impl Cursor {
                 reader
             }
         };
+
         let Some(items) = reader.next().await? else { return Ok(None) };
         if turn.releases {
             reader.release(&input.scratch).await?;
@@ -305,40 +401,51 @@ impl Cursor {
     }
 }
 
-/// Groups the splits that are rotations of one log, oldest first.
+/// Groups the splits that are rotations of one log, oldest first. Any other split is a group by itself.
 fn by_log(cursors: &BTreeMap<SplitId, Cursor>, round: &Round<'_>) -> Vec<Vec<SplitId>> {
-    let place = |cursor: &Cursor| {
+    let sort_key = |cursor: &Cursor| {
         let file = round.registry.entries.get(&cursor.key)?.file.as_ref()?;
-        Some((round.listing.log_of(file)?.0, round.listing.rank(file), file.place))
+        let (log, _) = round.listing.log_of(file)?;
+        Some((log, round.listing.rank(file), file.place))
     };
-    let mut splits = Vec::from_iter(cursors.iter().map(|(id, cursor)| (place(cursor), *id)));
+    let mut splits: Vec<_> = cursors.iter().map(|(id, cursor)| (sort_key(cursor), *id)).collect();
     splits.sort();
-    let logs = splits.chunk_by(|(a, _), (b, _)| matches!((a, b), (Some((a, ..)), Some((b, ..))) if a == b));
+
+    let logs = splits.chunk_by(|(left, _), (right, _)| match (left, right) {
+        (Some((left_log, ..)), Some((right_log, ..))) => left_log == right_log,
+        _ => false,
+    });
     logs.map(|log| log.iter().map(|(_, id)| *id).collect()).collect()
 }
 
-/// Lets the rotations of a log enter the merge one after another, so that a row's last version wins. A file
-/// does not wait for writes that were seen after its own: a process that never reopens the log would starve
-/// it.
+/// Tells the merge the state of each rotation of a log, so that they enter it one after another, and the last
+/// version of a row wins. For example, `app.log` is not read while `app.log.1` has records that have not
+/// passed.
+///
+/// A file does not wait for writes that were seen after its own. Otherwise a process that never reopens the
+/// log, and so keeps writing to `app.log.1`, would starve `app.log`.
 fn set_tails(
     log: &[SplitId],
     cursors: &mut BTreeMap<SplitId, Cursor>,
     merge: &mut MergeWriter,
     round: &Round<'_>,
 ) {
+    // The latest rotation so far whose records have yet to pass, with the time at which they were seen.
     let mut pending: Option<(SplitId, Tail, u64)> = None;
     for &id in log {
         let Some(cursor) = cursors.get_mut(&id) else { continue };
         let mut tail = cursor.aim(round);
-        match pending {
-            Some((earlier, earlier_tail, seen_us)) if tail == Tail::Behind && seen_us <= cursor.seen_us => {
-                tail = Tail::Finished;
-                if earlier_tail != Tail::Behind {
-                    merge.set_tail(earlier, Tail::Continued);
-                }
+        if let Some((earlier, earlier_tail, seen_us)) = pending
+            && tail == Tail::Behind
+            && seen_us <= cursor.seen_us
+        {
+            // This file has to wait. It poses as finished, so that the merge does not ask for it yet.
+            tail = Tail::Finished;
+            if earlier_tail != Tail::Behind {
+                merge.set_tail(earlier, Tail::Continued);
             }
-            _ if tail == Tail::Behind || merge.holds(id) => pending = Some((id, tail, cursor.seen_us)),
-            _ => {}
+        } else if tail == Tail::Behind || merge.holds(id) {
+            pending = Some((id, tail, cursor.seen_us));
         }
         merge.set_tail(id, tail);
     }

@@ -1,4 +1,10 @@
-//! Splits the bytes of a file into records. The result does not depend on how the bytes arrive.
+//! Splits the bytes of a text file into records: lines, or CSV records, whose quoted fields may span lines.
+//!
+//! The [`Framer`] takes the file in chunks of any size, and its result does not depend on where they are cut.
+//! It gives each record an offset, which is the length and the CRC-32 of the file up to the record's end. A
+//! last record without a line break is held back, because its writer may not have finished it.
+//!
+//! A *hole*, a run of zero bytes before a record, is skipped but counts in the offsets.
 
 use bytes::Bytes;
 use embergrid_row_files::{Dialect, Records};
@@ -19,6 +25,7 @@ pub(super) enum Layout {
 }
 
 impl Layout {
+    /// Whether a byte separates fields. Until the header has been read, every usual delimiter does.
     fn is_delimiter(self, byte: u8) -> bool {
         match self {
             Layout::Lines => false,
@@ -30,8 +37,8 @@ impl Layout {
 
 /// The length and the CRC-32 of a file's content so far, which are the two parts of an offset.
 ///
-/// So each watermark commits a checksum of all that precedes it, and any task can tell whether a file still
-/// has that content.
+/// A partition stores the offset of the last record that it has applied, and with it a checksum of all that
+/// precedes it. So any task can tell whether a file still has the content that was read.
 pub(super) struct Checksum {
     length: u64,
     crc: crc32fast::Hasher,
@@ -81,10 +88,11 @@ pub(super) struct Framer {
     quoting: Quoting,
     /// The offset after the last whole record or blank line.
     end: Offset,
-    /// The position of the present record, after any hole.
+    /// The byte position at which the present record starts, after any hole.
     start: u64,
-    /// Covers all bytes that it was given.
+    /// The checksum of all bytes that were consumed.
     read: Checksum,
+    /// The bytes of the present record that came in earlier chunks, at most [`MAX_RECORD_BYTES`].
     partial: Vec<u8>,
 }
 
@@ -114,33 +122,42 @@ impl Framer {
         self.read.length
     }
 
-    /// Consumes input up to the end of the next record, or all of it.
+    /// Consumes `input` up to the end of the next record, and returns that record. If no record ends in it,
+    /// all of it is consumed.
     pub(super) fn next(&mut self, input: &mut &[u8]) -> Option<Record> {
         while !input.is_empty() {
             if self.partial.is_empty() && input[0] == 0 {
                 let (hole, rest) = input.split_at(input.iter().take_while(|byte| **byte == 0).count());
                 self.read.update(hole);
-                (self.start, *input) = (self.read.length, rest);
+                self.start = self.read.length;
+                *input = rest;
             }
+
             let line_break = self.find_break(input);
-            let (line, rest) = input.split_at(line_break.map_or(input.len(), |at| at + 1));
+            let (line, rest) = input.split_at(line_break.map_or(input.len(), |index| index + 1));
             self.read.update(line);
             *input = rest;
+
             let kept = &line[..line.len().min(MAX_RECORD_BYTES - self.partial.len())];
-            let record = if line_break.is_some() && self.partial.is_empty() {
+            if line_break.is_none() {
+                self.partial.extend_from_slice(kept);
+                return None;
+            }
+            let record = if self.partial.is_empty() {
                 self.end_record(kept)
             } else {
                 self.partial.extend_from_slice(kept);
-                line_break.and_then(|_| self.finish())
+                self.finish()
             };
-            if let Some(record) = record {
-                if self.layout == Layout::CsvWithHeader {
-                    // A malformed header sets the file aside, whatever the delimiter.
-                    let header = Records::open(Box::new(&record.bytes[..]), &Dialect::default());
-                    self.layout = Layout::Csv(header.map_or(b',', |header| header.delimiter));
-                }
-                return Some(record);
+            // A blank line is no record.
+            let Some(record) = record else { continue };
+
+            if self.layout == Layout::CsvWithHeader {
+                // The fallback does not matter: a file with a malformed header is not read any further.
+                let header = Records::open(Box::new(&record.bytes[..]), &Dialect::default());
+                self.layout = Layout::Csv(header.map_or(b',', |header| header.delimiter));
             }
+            return Some(record);
         }
         None
     }
@@ -151,44 +168,52 @@ impl Framer {
         self.end_record(&whole)
     }
 
-    /// The record is a copy, so that it does not keep a chunk of its file in memory.
+    /// Ends the present record, whose bytes are `whole`. Returns `None` for a blank line.
     #[inline]
     fn end_record(&mut self, whole: &[u8]) -> Option<Record> {
         let previous = std::mem::replace(&mut self.end, self.read.offset());
         let start = std::mem::replace(&mut self.start, self.end.major);
-        let line = whole.strip_prefix(BOM).filter(|_| start == 0).unwrap_or(whole);
+
+        let line = if start == 0 { whole.strip_prefix(BOM).unwrap_or(whole) } else { whole };
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         let is_overlong = self.end.major - start > MAX_RECORD_BYTES as u64;
-        (is_overlong || !line.trim_ascii().is_empty()).then(|| Record {
-            start: previous,
-            end: self.end,
-            bytes: Bytes::copy_from_slice(line),
-            is_overlong,
-        })
+        if !is_overlong && line.trim_ascii().is_empty() {
+            return None;
+        }
+
+        // The bytes are copied, so that the record does not keep a whole chunk of its file in memory.
+        Some(Record { start: previous, end: self.end, bytes: Bytes::copy_from_slice(line), is_overlong })
     }
 
+    /// Finds the index of the line break that ends the present record, and tracks the quoting up to there.
     fn find_break(&mut self, input: &[u8]) -> Option<usize> {
         let layout = self.layout;
         let quoting = &mut self.quoting;
         if layout == Layout::Lines {
             return memchr::memchr(b'\n', input);
         }
-        // A quote that is never closed takes at most one overlong record with it.
+
+        // Beyond this position even a quoted line break ends the record. So a quote that is never closed
+        // costs one overlong record, and not the rest of the file.
         let limit = self.start + MAX_RECORD_BYTES as u64;
-        input.iter().zip(self.read.length..).position(|(&byte, at)| {
-            let is_break = byte == b'\n' && (*quoting != Quoting::Quoted || at >= limit);
+        for (index, &byte) in input.iter().enumerate() {
+            let position = self.read.length + index as u64;
+            if byte == b'\n' && (*quoting != Quoting::Quoted || position >= limit) {
+                *quoting = Quoting::Boundary;
+                return Some(index);
+            }
             *quoting = match (*quoting, byte) {
-                _ if is_break => Quoting::Boundary,
                 (Quoting::Boundary, b'"') => Quoting::Quoted,
                 (Quoting::Quoted, b'"') => Quoting::Boundary,
                 (Quoting::Quoted, _) => Quoting::Quoted,
                 _ if layout.is_delimiter(byte) => Quoting::Boundary,
-                (state, _) if at < 3 && byte == BOM[at as usize] => state,
+                // A byte order mark does not begin the first field, which may still be quoted.
+                (state, _) if position < 3 && byte == BOM[position as usize] => state,
                 _ => Quoting::Unquoted,
             };
-            is_break
-        })
+        }
+        None
     }
 }
 

@@ -1,4 +1,9 @@
-//! The files of a source, on disk or in a bucket.
+//! The access of a file source to its files, on disk or in a bucket.
+//!
+//! [`Input`] hides the difference between the two kinds of files from the source's task. A *log* is text on
+//! disk, which grows and is rotated, and is listed by [`Logs`]. A *lake file* is Parquet, or an object in a
+//! bucket, and is listed by the [`Store`]. A file that cannot be read is *set aside*: it is reported, and
+//! tried again later, while the others go on.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -27,7 +32,7 @@ use crate::{
     parquet::ParquetFile,
 };
 
-/// A request to a bucket fetches so many chunks.
+/// The number of chunks that one request to a bucket fetches.
 const CHUNKS_PER_REQUEST: usize = 8;
 /// The interval at which a bucket is searched for a table above the pattern, in microseconds.
 const TABLE_CHECK_US: u64 = 60_000_000;
@@ -39,12 +44,13 @@ pub(super) struct Input {
     source: SourceDefinition,
     access: Access,
     pattern: Pattern,
-    /// None for Parquet.
+    /// `None` if the source reads Parquet.
     text: Option<TextFormat>,
-    /// None for lake files.
+    /// `None` if the source reads lake files.
     logs: Option<Arc<Mutex<Logs>>>,
-    /// The time of the last search above the pattern, and the number of files then.
+    /// The time of the last search for a table above the pattern, and the number of files then.
     table_check: Option<(u64, usize)>,
+    /// Ends the reads on blocking threads when the input is dropped.
     _stop: DropGuard,
 }
 
@@ -54,10 +60,19 @@ impl Input {
         let stop = CancellationToken::new();
         let access = Access { store: Store::open(&source.options, &source.connection)?, stop: stop.clone() };
         let pattern = Pattern::new(spec.location())?;
-        let text = (spec.encoding != Some(Encoding::Parquet)).then(|| TextFormat::new(source)).transpose()?;
-        let logs = (access.store.directory().zip(text.as_ref())).map(|(directory, text)| {
-            Arc::new(Mutex::new(Logs::new(&access, directory, pattern.clone(), text.layout)))
-        });
+
+        let text = match spec.encoding {
+            Some(Encoding::Parquet) => None,
+            _ => Some(TextFormat::new(source)?),
+        };
+        let logs = match (access.store.directory(), &text) {
+            (Some(directory), Some(text)) => {
+                let logs = Logs::new(&access, directory, pattern.clone(), text.layout);
+                Some(Arc::new(Mutex::new(logs)))
+            }
+            _ => None,
+        };
+
         let source = source.clone();
         let inspector = Inspector::new(text.is_some().then(|| access.clone()));
         Ok(Input {
@@ -77,13 +92,16 @@ impl Input {
         self.access.store.directory().is_some()
     }
 
-    /// The least time between listings, in microseconds. Those of a bucket are billed.
+    /// The least time between listings, in microseconds. It is longer for a bucket, whose listings are
+    /// billed.
     pub(super) fn poll_us(&self) -> u64 {
         if self.is_on_disk() { 200_000 } else { 2_000_000 }
     }
 
-    /// Lists the files. The logs whose ids are in `unread` stay open even if they are deleted. A table is a
-    /// fatal fault.
+    /// Lists the files. The logs whose ids are in `unread` stay open even if they are deleted.
+    ///
+    /// It is a fatal fault if the files belong to a Delta, Iceberg or Hudi table, because those also hold
+    /// replaced and deleted rows.
     pub(super) async fn list(&mut self, unread: BTreeSet<u64>, now_us: u64) -> Fallible<Listing> {
         let listing = match self.logs.clone() {
             Some(logs) => blocking(move || logs.lock().list(&unread, now_us)).await?,
@@ -99,32 +117,46 @@ impl Input {
             let paths = objects.iter().map(|object| &*object.path);
             let used = directories(paths.chain([&*self.pattern.prefix]));
             listing.tables.retain(|table| used.contains(&*table.directory));
-            let is_due =
-                |(at_us, files): (u64, usize)| now_us >= at_us + TABLE_CHECK_US || files != objects.len();
-            if self.is_on_disk() || self.table_check.is_none_or(is_due) {
-                // The listing of a bucket has shown the tables from its prefix down.
+
+            // A search in a bucket costs requests, so it is repeated only after a while, or when the number
+            // of files has changed.
+            let is_check_due = match self.table_check {
+                Some((checked_us, files)) if !self.is_on_disk() => {
+                    now_us >= checked_us + TABLE_CHECK_US || files != objects.len()
+                }
+                _ => true,
+            };
+            if is_check_due {
+                // The listing of a bucket has already shown the tables from the pattern's prefix down.
                 let unseen = used
                     .into_iter()
-                    .filter(|path| self.is_on_disk() || path.len() < self.pattern.prefix.len());
-                let unseen = unseen.map(str::to_owned).collect();
-                listing.tables.extend(self.access.store.find_table(unseen).await?);
+                    .filter(|path| self.is_on_disk() || path.len() < self.pattern.prefix.len())
+                    .map(str::to_owned)
+                    .collect();
+                if let Some(table) = self.access.store.find_table(unseen).await? {
+                    listing.tables.insert(table);
+                }
                 self.table_check = Some((now_us, objects.len()));
             }
+
             if let Some(table) = listing.tables.first() {
                 return Err(Fault::Fatal(table.refusal()));
             }
         }
+
         listing.has_match = !objects.is_empty();
         listing.files =
             objects.into_iter().filter(|object| object.size > 0).map(File::of_object).map(Arc::new).collect();
         Ok(listing)
     }
 
-    /// Opens a file at its start, for chunks of about this size. `name` is its `@topic`.
+    /// Opens a file at its start, to be read in chunks of about `chunk_bytes`. `name` becomes the `@topic` of
+    /// its records.
     pub(super) async fn open(&self, file: &Arc<File>, name: &str, chunk_bytes: usize) -> Result<Reader> {
         match (&self.text, &file.body) {
             (Some(text), _) => {
-                let buffer_bytes = chunk_bytes * if self.is_on_disk() { 1 } else { CHUNKS_PER_REQUEST };
+                let buffer_bytes =
+                    if self.is_on_disk() { chunk_bytes } else { chunk_bytes * CHUNKS_PER_REQUEST };
                 let access = self.access.clone();
                 let listed = file.clone();
                 let content = blocking(move || Content::open(&access, &listed, buffer_bytes)).await?;
@@ -133,15 +165,15 @@ impl Input {
             }
             (None, Body::Lake(object)) => {
                 let id = format!("{:016x}:{:016x}", file.head, file.version);
-                Ok(Reader::Parquet(Box::new(
-                    ParquetFile::open(&self.source, &self.access.store, object, &id).await?,
-                )))
+                let parquet = ParquetFile::open(&self.source, &self.access.store, object, &id).await?;
+                Ok(Reader::Parquet(Box::new(parquet)))
             }
             (None, Body::Log(_)) => Err(Error::internal("a log file is not Parquet")),
         }
     }
 
-    /// Decompresses a whole file, and sets it aside if that fails: only the checksum at its end shows damage.
+    /// Decompresses a whole file, and sets it aside if that fails. Damage may only show in the checksum at
+    /// its end.
     pub(super) async fn is_intact(&self, file: &Arc<File>) -> Result<bool> {
         let mut inspector = self.inspector.clone();
         let file = file.clone();
@@ -159,31 +191,44 @@ impl Input {
 
     /// Whether a Parquet file lacks its footer, and so may still be being written.
     pub(super) async fn is_unfinished(&self, file: &File) -> Result<bool> {
-        let (Body::Lake(object), true) = (&file.body, self.is_on_disk()) else { return Ok(false) };
+        let Body::Lake(object) = &file.body else { return Ok(false) };
+        // An object in a bucket appears atomically.
+        if !self.is_on_disk() {
+            return Ok(false);
+        }
+
+        // A Parquet file both begins and ends with the magic number.
         match self.access.store.read(object, file.size.saturating_sub(4)..file.size).await {
+            Ok(magic) => Ok(magic != "PAR1" || file.size <= 4),
             Err(error) if is_outdated(&error) => Ok(true),
-            magic => Ok(magic? != "PAR1" || file.size <= 4),
+            Err(error) => Err(error),
         }
     }
 
-    /// For `start = "latest"`: the offset of a log's last whole line, or zero for a lake file. None if it is
-    /// unfinished.
+    /// The offset up to which `start = "latest"` skips a file: that of a log's last whole line, or zero for a
+    /// lake file, which is skipped by its version. Returns `None` if the file is
+    /// [unfinished](Self::is_unfinished).
     pub(super) async fn last_offset(&self, file: &Arc<File>) -> Result<Option<Offset>> {
         if file.is_lake() {
-            return Ok((!self.is_unfinished(file).await?).then_some(Offset::ZERO));
+            let is_unfinished = self.is_unfinished(file).await?;
+            return Ok(if is_unfinished { None } else { Some(Offset::ZERO) });
         }
+
         let access = self.access.clone();
         let file = file.clone();
         blocking(move || {
             let mut checksum = Checksum::at(Offset::ZERO);
-            let mut last = Offset::ZERO;
+            let mut last_line_end = Offset::ZERO;
             Content::open(&access, &file, CHUNK_BYTES)?.scan(u64::MAX, |bytes| {
-                let (lines, rest) = bytes.split_at(memchr::memrchr(b'\n', bytes).map_or(0, |at| at + 1));
+                let (lines, rest) =
+                    bytes.split_at(memchr::memrchr(b'\n', bytes).map_or(0, |index| index + 1));
                 checksum.update(lines);
-                last = if lines.is_empty() { last } else { checksum.offset() };
+                if !lines.is_empty() {
+                    last_line_end = checksum.offset();
+                }
                 checksum.update(rest);
             })?;
-            Ok(Some(if file.is_complete { checksum.offset() } else { last }))
+            Ok(Some(if file.is_complete { checksum.offset() } else { last_line_end }))
         })
         .await
     }

@@ -1,4 +1,11 @@
-//! The files that a source finds at one moment.
+//! A listing: the files that a file source finds at one moment, and the order in which it reads them.
+//!
+//! A *log* is text on disk, which grows and is rotated. A *lake file* is Parquet, or an object in a bucket. A
+//! file *matches* if the source's `path` pattern matches it.
+//!
+//! The rotations of a log have to be read oldest first, so this module also knows how they are named: with a
+//! *suffix*, as in `app.log.2.gz` and `app.log-20270131`, or with an *infix*, as in
+//! `app-2027-01-31.1.log.gz`.
 
 use std::{
     cmp::Reverse,
@@ -15,13 +22,13 @@ use super::{Object, content::LogBytes, tables::Table};
 /// The files of one listing.
 #[derive(Default)]
 pub(super) struct Listing {
-    /// The files with a record, in reading order.
+    /// The files that have at least one record, in reading order.
     pub(super) files: Vec<Arc<File>>,
     /// Path and inode of each matching log file, even an empty one, by the [`tag`] of the path.
     pub(super) paths: BTreeMap<u32, (String, u32)>,
     /// Whether any file matches, even an empty one.
     pub(super) has_match: bool,
-    /// The matching log files whose first record is incomplete, with its position.
+    /// The matching log files whose first record is incomplete, with that record's byte position.
     pub(super) tails: Vec<(String, u64)>,
     /// The files, links and directories that cannot be read. The path of a directory ends with `/`.
     pub(super) faults: Vec<(String, Error)>,
@@ -44,22 +51,31 @@ impl Listing {
         !self.has_match || self.is_partial
     }
 
-    /// The path of the matching log that a file is, or by its name may be a rotation of; and the
-    /// [infix](infixes), if it has one.
+    /// Finds the matching log that a file is, or of which its name suggests that it is a rotation. Returns
+    /// the path of that log, and the file's [infix](infixes) if it has one.
     pub(super) fn log_of<'a>(&'a self, file: &'a File) -> Option<(&'a str, Option<&'a str>)> {
         let matching = |path: &str| self.paths.get(&tag(path)).map(|(path, _)| path.as_str());
-        let own = matching(&file.path);
-        infixes(&file.path)
-            .filter(|(_, infix)| own.is_none() || is_dated(infix))
-            .filter_map(|(log, infix)| Some((matching(&log)?, Some(infix))))
-            .last()
-            .or_else(|| Some((matching(stem(&file.path)).or(own)?, None)))
+        let own_path = matching(&file.path);
+
+        // A file that matches by itself, such as `worker-2.log`, is a log of its own unless its infix is a
+        // date.
+        let by_infix = infixes(&file.path)
+            .filter(|(_, infix)| own_path.is_none() || is_dated(infix))
+            .filter_map(|(log, infix)| Some((matching(&log)?, infix)))
+            .last();
+        if let Some((log, infix)) = by_infix {
+            return Some((log, Some(infix)));
+        }
+
+        let log = matching(stem(&file.path)).or(own_path)?;
+        Some((log, None))
     }
 
-    /// The place of a log file in the reading order. The numbers in infixes rise or fall with age, so the
-    /// last write decides.
+    /// The sort key of a log file in the reading order.
     pub(super) fn rank<'a>(&'a self, file: &'a File) -> impl Ord + use<'a> {
         match self.log_of(file) {
+            // These rotations sort before their log. The numbers in infixes may rise or fall with age, so the
+            // time of the last write decides among them.
             Some((log, Some(infix))) => ((log, false, Reverse(0), ""), Some((file.modified, infix))),
             _ => (log_order(&file.path), None),
         }
@@ -69,8 +85,9 @@ impl Listing {
 /// One version of a listed file.
 #[derive(Clone)]
 pub(super) struct File {
-    /// The path by which it matches: that of its link, if it has one.
+    /// The path by which the file matches. If it is reached through a symbolic link, this is the link's path.
     pub(super) name: String,
+    /// The path of the file itself.
     pub(super) path: String,
     /// Unique on this node: the hash of device and inode, or of a lake file's path.
     pub(super) id: u64,
@@ -82,7 +99,7 @@ pub(super) struct File {
     pub(super) version: u64,
     /// The time of a log's last write, in seconds and nanoseconds.
     pub(super) modified: (i64, i64),
-    /// The file's stored bytes, without a leading hole.
+    /// The number of stored bytes, without any leading zero bytes of a log.
     pub(super) size: u64,
     pub(super) place: Place,
     /// Whether the file may be read as a new file. Otherwise it can only continue a known one.
@@ -94,7 +111,7 @@ pub(super) struct File {
     pub(super) body: Body,
 }
 
-/// Whether a file still has its path. If not, it is reached through its open descriptor.
+/// Whether a file still has its path. A deleted or moved file is reached through its open descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     Deleted,
@@ -146,22 +163,25 @@ impl File {
     }
 }
 
-/// A short hash.
+/// A 32-bit hash, which stands for a path or an inode in the checkpoint of a file.
 pub(super) fn tag(bytes: impl AsRef<[u8]>) -> u32 {
     xxh3_64(bytes.as_ref()) as u32
 }
 
-/// The reading order of log files: by name, but `a.log.2.gz`, `a.log.1` and `a.log-20270131` come before
-/// `a.log`.
+/// The sort key of a log's path. Logs are read by name, but the rotations `a.log.2.gz`, `a.log.1` and
+/// `a.log-20270131` come before `a.log`.
+///
+/// The key consists of the path without its suffix, whether it has no suffix, the number of the rotation (the
+/// highest is the oldest), and the suffix.
 fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
     let path = uncompressed(path);
     let stem = path.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'));
     let suffix = &path[stem.len()..];
-    let number = suffix
-        .strip_prefix('.')
-        .filter(|digits| digits.len() <= 3 && !digits.starts_with('0'))
-        .and_then(|digits| digits.parse().ok());
-    (stem, suffix.is_empty(), Reverse(number.unwrap_or(0)), suffix)
+    let number = match suffix.strip_prefix('.') {
+        Some(digits) if digits.len() <= 3 && !digits.starts_with('0') => digits.parse().unwrap_or(0),
+        _ => 0,
+    };
+    (stem, suffix.is_empty(), Reverse(number), suffix)
 }
 
 fn uncompressed(path: &str) -> &str {
@@ -169,12 +189,12 @@ fn uncompressed(path: &str) -> &str {
 }
 
 /// Splits `a-2027-01-31.1.log.gz`, as log4j, logback and lumberjack name a rotation, into `a.log` and the
-/// infix. There are several ways if the name of the log ends with a number.
+/// infix. It yields every possible split, because the name of the log may itself end with a number.
 fn infixes(path: &str) -> impl Iterator<Item = (String, &str)> {
     let (name, extension) = uncompressed(path).rsplit_once('.').unwrap_or_default();
-    let least = name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_T".contains(c)).len();
-    let starts = (least..name.len()).filter(move |at| name[*at..].starts_with(['.', '-', '_']));
-    starts.map(move |at| (format!("{}.{extension}", &name[..at]), &name[at..]))
+    let first_start = name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_T".contains(c)).len();
+    let starts = (first_start..name.len()).filter(move |start| name[*start..].starts_with(['.', '-', '_']));
+    starts.map(move |start| (format!("{}.{extension}", &name[..start]), &name[start..]))
 }
 
 /// Whether an infix has a date. With a mere number, `worker-2.log` may be another log than `worker.log`.

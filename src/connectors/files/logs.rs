@@ -1,4 +1,12 @@
-//! Lists log files, and holds them open so that a rotation cannot take their last lines. All calls block.
+//! Lists the log files of a source: text files on disk, which grow and are rotated.
+//!
+//! A rotation may rename, move or delete a log before its last lines are read. So the descriptors of matching
+//! logs are *held* open from one listing to the next, and a held file stays in the listings for a while after
+//! it has lost its path.
+//!
+//! Each listed file gets a *fingerprint*, the hash of its first record, by which the planner recognizes it
+//! under another name, as a copy or compressed. The fingerprint is computed again only when the file has
+//! changed. All calls block.
 
 use std::{
     cmp::Reverse,
@@ -21,7 +29,7 @@ use super::{
     walk::Found,
 };
 
-/// The most descriptors that a source holds: those of the files that were written last.
+/// The most descriptors that a source holds. Files without a path are preferred, and then those written last.
 const MAX_HELD: usize = 512;
 /// The most bytes in the fingerprint of a file.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -38,7 +46,7 @@ struct Log {
     path: String,
     metadata: Metadata,
     place: Place,
-    /// Whether the log matches, or did while it was held.
+    /// Whether the log matches the source's pattern, or did while it was held.
     is_wanted: bool,
     /// The time of the last listing that showed a write or a rename.
     changed_us: u64,
@@ -50,6 +58,7 @@ struct Log {
 /// The beginning of a file.
 #[derive(Clone, Default)]
 struct Head {
+    /// The facts about the stored bytes. It holds no descriptor.
     bytes: LogBytes,
     /// The hash of header and first record, if there is a record.
     hash: Option<u64>,
@@ -75,46 +84,61 @@ impl Logs {
         Logs { access, directory, pattern, layout, logs: BTreeMap::new(), listed_us: 0 }
     }
 
-    /// Lists the files that match and all beside them, since a rotation may give a file any name. Held files
-    /// are listed even without a path, at least while their ids are in `unread`.
+    /// Lists the files that match and all others in their directories, since a rotation may give a file any
+    /// name. Held files are listed even without a path, at least while their ids are in `unread`.
     pub(super) fn list(&mut self, unread: &BTreeSet<u64>, now_us: u64) -> Result<Listing> {
         let mut listing = Listing::default();
         let mut logs = self.find(&mut listing, now_us)?;
         for (id, earlier) in std::mem::take(&mut self.logs) {
-            match logs.get_mut(&id) {
-                Some(log) => log.inherit(earlier),
-                None if earlier.is_abandoned(self.listed_us) && !unread.contains(&id) => {}
-                None => logs.extend(earlier.unlisted(now_us).map(|log| (id, log))),
+            if let Some(log) = logs.get_mut(&id) {
+                log.inherit(earlier);
+                continue;
+            }
+            // The file has left the listed directories.
+            let is_followed = !earlier.is_abandoned(self.listed_us) || unread.contains(&id);
+            if is_followed && let Some(log) = earlier.unlisted(now_us) {
+                logs.insert(id, log);
             }
         }
+
         self.hold(&mut logs);
         for log in logs.values_mut() {
             self.describe(log, &mut listing, now_us);
         }
-        let mut files = Vec::from_iter(&listing.files);
+
+        // The order depends on the listing itself, so its files cannot be sorted in place.
+        let mut files: Vec<_> = listing.files.iter().collect();
         files.sort_by_cached_key(|&file| (listing.rank(file), file.place, file.modified));
         listing.files = files.into_iter().cloned().collect();
-        (self.logs, self.listed_us) = (logs, now_us);
+
+        self.logs = logs;
+        self.listed_us = now_us;
         Ok(listing)
     }
 
+    /// Walks the directories, and returns their files by id. Notes the matching paths and the faults in
+    /// `listing`.
     fn find(&self, listing: &mut Listing, now_us: u64) -> Result<BTreeMap<u64, Log>> {
         let mut found = self.directory.walk(&self.pattern.siblings()?, listing)?;
         listing.narrow_faults(&self.pattern);
-        let links: BTreeMap<String, String> = (found.iter())
+
+        // A linked log is rotated in the directory of its target, so that directory is listed too. `links`
+        // maps each target to its matching link.
+        let links: BTreeMap<String, String> = found
+            .iter()
             .filter_map(|file| Some((file.target.clone()?, file.path.clone())))
             .filter(|(_, link)| self.pattern.matches(link))
             .collect();
-        // A linked log is rotated in the directory of its target.
-        for directory in
-            links.keys().map(|target| target.trim_end_matches(|c| c != '/')).collect::<BTreeSet<_>>()
-        {
+        let target_directories: BTreeSet<_> =
+            links.keys().map(|target| target.trim_end_matches(|c| c != '/')).collect();
+        for directory in target_directories {
             match self.directory.walk(&Pattern::of_directory(directory)?, &mut Listing::default()) {
                 Ok(files) => found.extend(files),
                 Err(error) => listing.faults.push((directory.to_owned(), error)),
             }
             self.pattern.check_count(found.len())?;
         }
+
         let mut logs = BTreeMap::new();
         for Found { path: name, target, metadata } in found {
             let id = file_id(&metadata);
@@ -124,9 +148,15 @@ impl Logs {
                 listing.has_match = true;
                 listing.paths.insert(tag(&path), (path.clone(), inode(&metadata)));
             } else if logs.contains_key(&id) {
+                // The file was already found by another path, such as a matching link.
                 continue;
             }
-            let name = links.get(stem(&path)).filter(|_| !is_wanted).cloned().unwrap_or(name);
+
+            // The target of a matching link, and its rotations, go by the name of that link.
+            let name = match links.get(stem(&path)) {
+                Some(link) if !is_wanted => link.clone(),
+                _ => name,
+            };
             let place = Place::Listed;
             logs.insert(
                 id,
@@ -136,9 +166,12 @@ impl Logs {
         Ok(logs)
     }
 
+    /// Holds the descriptors of up to [`MAX_HELD`] wanted logs, and closes the others.
     fn hold(&self, logs: &mut BTreeMap<u64, Log>) {
         let mut wanted: Vec<_> = logs.iter_mut().filter(|(_, log)| log.is_wanted).collect();
         wanted.sort_by_key(|(_, log)| (log.place, Reverse(log.metadata.mtime())));
+
+        // In reverse order, the surplus descriptors are closed before new ones are opened.
         for (rank, (id, log)) in wanted.into_iter().enumerate().rev() {
             if rank >= MAX_HELD {
                 log.handle = None;
@@ -149,40 +182,59 @@ impl Logs {
         }
     }
 
+    /// Adds a log to the listing: as a file, as an incomplete first record, or as a fault. A log without a
+    /// record adds nothing.
     fn describe(&self, log: &mut Log, listing: &mut Listing, now_us: u64) {
         let is_reported = log.is_wanted && log.place == Place::Listed;
         let Head { bytes, hash, tail } = match self.head(log) {
             Ok(head) => head,
             Err(error) => {
                 listing.unreadable.insert(inode(&log.metadata));
-                return listing
-                    .faults
-                    .extend((is_reported && !is_outdated(&error)).then(|| (log.name.clone(), error)));
+                if is_reported && !is_outdated(&error) {
+                    listing.faults.push((log.name.clone(), error));
+                }
+                return;
             }
         };
+
+        // With the pattern `app.log*`, `app.log.1` matches too, but it is a rotation of `app.log`.
         let matches = |path: &str| listing.paths.contains_key(&tag(path));
         let stem = stem(&log.path);
         let is_rotated =
-            log.place != Place::Listed || !matches(&log.path) || stem != log.path && matches(stem);
-        let is_complete = !bytes.is_plain || is_rotated && now_us >= log.changed_us + QUIET_US;
+            log.place != Place::Listed || !matches(&log.path) || (stem != log.path && matches(stem));
+        let is_complete = !bytes.is_plain || (is_rotated && now_us >= log.changed_us + QUIET_US);
         let is_active = bytes.is_plain && !is_rotated;
-        match (hash, tail.filter(|_| !is_complete)) {
-            (_, Some(start)) => listing.tails.extend(is_reported.then(|| (log.name.clone(), start))),
-            (Some(head), None) => {
-                let bytes = LogBytes { handle: log.handle.clone(), ..bytes };
-                listing.files.push(Arc::new(File { head, is_complete, is_active, ..log.file(bytes) }));
+
+        // A first record that may still grow gives no stable fingerprint, so the file is not listed yet.
+        if !is_complete && let Some(start) = tail {
+            if is_reported {
+                listing.tails.push((log.name.clone(), start));
             }
-            (None, None) => {}
+        } else if let Some(head) = hash {
+            let bytes = LogBytes { handle: log.handle.clone(), ..bytes };
+            listing.files.push(Arc::new(File { head, is_complete, is_active, ..log.file(bytes) }));
         }
     }
 
+    /// Returns the beginning of a log, which is read once for each version.
     fn head(&self, log: &mut Log) -> Result<Head> {
         if let Some(head) = &log.head {
             return head.clone();
         }
-        let open = || self.directory.open_listed(&log.path, file_id(&log.metadata)).map(Arc::new);
-        let head = self.read_head(log, log.handle.clone().map_or_else(open, Ok)?);
-        if head.as_ref().err().is_none_or(|error| error.class == Class::Invalid) {
+
+        let handle = match &log.handle {
+            Some(handle) => handle.clone(),
+            None => Arc::new(self.directory.open_listed(&log.path, file_id(&log.metadata))?),
+        };
+        let head = self.read_head(log, handle);
+
+        // Invalid content stays invalid until the file changes. After any other error, the next listing tries
+        // again.
+        let is_lasting = match &head {
+            Ok(_) => true,
+            Err(error) => error.class == Class::Invalid,
+        };
+        if is_lasting {
             log.head = Some(head.clone());
         }
         head
@@ -195,43 +247,64 @@ impl Logs {
         let file = Arc::new(log.file(LogBytes { handle: Some(handle), ..bytes.clone() }));
         let mut content = Content::open(&self.access, &file, SMALL_BUFFER_BYTES)?;
         bytes.is_plain = !content.is_compressed();
+
+        // The fingerprint covers the header, if there is one, and the first record. A short scan usually
+        // finds them.
         let mut framer = Framer::new(self.layout, Offset::ZERO);
         let mut records = Vec::new();
-        let wanted = 1 + usize::from(self.layout == Layout::CsvWithHeader);
+        let wanted = if self.layout == Layout::CsvWithHeader { 2 } else { 1 };
         for upto in [4 << 10, HEAD_BYTES] {
             if records.len() < wanted {
                 content.scan(upto, |mut input| {
-                    let missing = wanted - records.len();
-                    records.extend(std::iter::from_fn(|| framer.next(&mut input)).take(missing));
+                    while records.len() < wanted
+                        && let Some(record) = framer.next(&mut input)
+                    {
+                        records.push(record);
+                    }
                 })?;
             }
         }
+
+        // A record that is still open was either cut off at `HEAD_BYTES`, or lacks its line break.
         let start = framer.end().major;
         let is_long = framer.position() == HEAD_BYTES;
-        let last = framer.finish();
-        let tail = (last.is_some() && !is_long).then_some(start);
-        records.extend(last);
-        let hash = records
-            .iter()
-            .fold(partition_hash(&log.path), |hash, record| xxh3_64_with_seed(&record.bytes, hash));
-        Ok(Head { bytes, hash: (records.len() == wanted || is_long).then_some(hash), tail })
+        let mut tail = None;
+        if let Some(last) = framer.finish() {
+            records.push(last);
+            if !is_long {
+                tail = Some(start);
+            }
+        }
+
+        let mut hash = partition_hash(&log.path);
+        for record in &records {
+            hash = xxh3_64_with_seed(&record.bytes, hash);
+        }
+        let has_record = records.len() == wanted || is_long;
+        Ok(Head { bytes, hash: has_record.then_some(hash), tail })
     }
 }
 
 impl Log {
+    /// Takes over the state of the same file from the listing before.
     fn inherit(&mut self, earlier: Log) {
-        // Without a descriptor, the inode may belong to another file by now.
+        // A renamed log stays wanted only if it was held. Without a descriptor, the inode may belong to
+        // another file by now.
         self.is_wanted |= earlier.handle.is_some();
         self.handle = earlier.handle;
+
         let stamp = |metadata: &Metadata| (metadata.len(), metadata.mtime(), metadata.mtime_nsec());
-        if (stamp(&self.metadata), &self.path, self.place)
-            == (stamp(&earlier.metadata), &earlier.path, earlier.place)
-        {
-            (self.changed_us, self.head) = (earlier.changed_us, earlier.head);
+        let is_unchanged = stamp(&self.metadata) == stamp(&earlier.metadata)
+            && self.path == earlier.path
+            && self.place == earlier.place;
+        if is_unchanged {
+            self.changed_us = earlier.changed_us;
+            self.head = earlier.head;
         }
     }
 
-    /// The log's present state by its descriptor, if it is held.
+    /// Reads the present state of a log that has lost its path through its descriptor. Returns `None` if it
+    /// is not held.
     fn unlisted(self, now_us: u64) -> Option<Log> {
         let metadata = self.handle.as_ref()?.metadata().ok()?;
         let place = if metadata.nlink() == 0 { Place::Deleted } else { Place::Moved };
@@ -240,18 +313,21 @@ impl Log {
         Some(log)
     }
 
-    /// Whether the log had neither a path nor a recent write at the time of a listing.
+    /// Whether no more writes were expected, at the time of a listing, for a log that has lost its path.
     fn is_abandoned(&self, listed_us: u64) -> bool {
         let is_plain = matches!(&self.head, Some(Ok(head)) if head.bytes.is_plain);
+        if !is_plain {
+            return true;
+        }
         match self.place {
-            _ if !is_plain => true,
             Place::Listed => false,
             Place::Moved => listed_us >= self.changed_us + MOVED_US,
             Place::Deleted => listed_us >= self.changed_us + QUIET_US,
         }
     }
 
-    /// The file, without what its content has to tell.
+    /// The log as a [`File`]. The caller fills in `head`, `is_complete` and `is_active`, which depend on its
+    /// content.
     fn file(&self, bytes: LogBytes) -> File {
         let metadata = &self.metadata;
         File {
@@ -276,8 +352,9 @@ fn inode(metadata: &Metadata) -> u32 {
     tag(metadata.ino().to_le_bytes())
 }
 
-/// The hash of a path's hive partitions. They are fields of its records, so equal files in two partitions are
-/// no copies.
+/// The hash of the Hive partitions in a path, which are directories such as `day=2027-01-31`. They become
+/// fields of the file's records, so equal files in two partitions are no copies.
 fn partition_hash(path: &str) -> u64 {
-    xxh3_64(path.rsplit('/').skip(1).filter(|name| name.contains('=')).collect::<String>().as_bytes())
+    let partitions: String = path.rsplit('/').skip(1).filter(|name| name.contains('=')).collect();
+    xxh3_64(partitions.as_bytes())
 }

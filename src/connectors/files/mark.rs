@@ -1,4 +1,8 @@
-//! The durable record of a file, as the catalog keeps it for open splits and finished files.
+//! The checkpoint of a file: what identifies the file, and how far it was read.
+//!
+//! The catalog, the cluster's replicated metadata, keeps one as text for each file that a source is reading
+//! or has finished. From these, a new task on any node recognizes the files and goes on where the last one
+//! stopped.
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use bytes::{Buf, BufMut};
@@ -9,17 +13,20 @@ use super::listing::{File, tag};
 /// The extent to which a version of a file was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
+    /// The file may have records that were not read yet.
     Unread,
-    /// Up to a last record that lacks its line break.
+    /// The file was read up to a last record that lacks its line break.
     Tail,
+    /// The file was read to its end.
     Read,
     /// The file repeats another file, and is not read.
     Copy,
 }
 
-/// A [`File`] as it was last seen, and the position in it.
+/// The checkpoint of a [`File`]: the file as it was last seen, and the position in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
+    /// The file's fingerprint, [`File::head`].
     pub(super) head: u64,
     pub(super) inode: u32,
     /// The [`tag`] of its path.
@@ -28,6 +35,7 @@ pub(super) struct Mark {
     /// The offset of the last record that was read.
     pub(super) end: Offset,
     pub(super) extent: Extent,
+    /// Whether the file was a log that could still get further lines.
     pub(super) is_active: bool,
     /// Whether the file has left the listings.
     pub(super) is_absent: bool,
@@ -39,7 +47,8 @@ impl Mark {
         Mark { head, inode, path: tag(&file.path), version, end, extent, is_active, is_absent: false }
     }
 
-    /// Compact text: one command must hold the marks of all files that `start = "latest"` skips.
+    /// Encodes the checkpoint as text. It must be compact, because one command of the catalog holds the
+    /// checkpoints of all files that `start = "latest"` skips.
     pub(super) fn encode(&self) -> String {
         let mut bytes = Vec::new();
         bytes.put_u64(self.head);
@@ -54,6 +63,7 @@ impl Mark {
         STANDARD_NO_PAD.encode(bytes)
     }
 
+    /// The inverse of [`encode`](Self::encode). Returns `None` if the text is malformed.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let bytes = STANDARD_NO_PAD.decode(text).ok()?;
         let mut bytes = &bytes[..];

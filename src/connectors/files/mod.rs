@@ -1,12 +1,16 @@
 //! Sources that read files from a directory or an S3 bucket, exactly once while the files are kept.
 //!
-//! The reference of connectors specifies the behaviour. A *log* is text on disk, which grows and is rotated.
-//! A *lake file* is Parquet, or an object in a bucket. Each file is a split, and the `task` works in rounds:
+//! There are two kinds of files. A *log* is text on disk, which grows and is rotated. A *lake file* is
+//! Parquet, or an object in a bucket, and is written as a whole. `src/docs/reference/connectors.md` specifies
+//! the behaviour for both.
 //!
-//! 1. `input` makes a `listing`; `logs` holds their descriptors.
-//! 2. `plan` matches it with the `registry` of known files, by checksums from the `inspector`.
-//! 3. `admission` picks the files that get a split, and the catalog takes the registry's changes.
-//! 4. `feed` reads the splits until the next listing is due, in turn or merged by time.
+//! While a file is read, it is a *split*: an ordered sequence of records, for which each partition remembers
+//! the last offset that it has applied. The source's `task` works in rounds:
+//!
+//! 1. `input` makes a `listing` of the files. `logs` holds the descriptors of log files open.
+//! 2. `plan` matches the listing with the `registry` of known files, by checksums from the `inspector`.
+//! 3. `admission` picks the files that get a split, and the registry's changes are committed to the catalog.
+//! 4. `feed` reads the splits until the next listing is due, one after another or merged by event time.
 
 mod admission;
 #[cfg(feature = "s3")]
@@ -50,10 +54,12 @@ pub(crate) use self::{
 };
 use crate::{Options, fault::Fallible, source::SourceTask};
 
+/// Checks that the directory or the bucket of a connection can be reached.
 pub(crate) async fn check_connection(options: &Arc<Options>, connection: &ConnectionSpec) -> Result<()> {
     Store::open(options, connection)?.check().await
 }
 
+/// Runs a file source until it fails or has to start again.
 pub(crate) async fn run_source(task: &SourceTask) -> Fallible<()> {
     FileTask::new(task)?.run().await
 }

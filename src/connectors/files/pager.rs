@@ -1,7 +1,8 @@
-//! Pagination of a bucket's listing around invalid keys. No I/O.
+//! Chooses the page requests of a bucket's listing, so that it gets past invalid keys. It does no I/O.
 //!
-//! S3 allows keys that the client rejects, and one of them fails its whole page. The page size then shrinks
-//! until that key is alone, so that no other is skipped with it.
+//! S3 allows keys that the `object_store` client rejects, such as `in//a`, and one of them fails its whole
+//! page. The page size then shrinks until that key is alone on its page, so that no other key is skipped with
+//! it. The listing goes on after that key, and the page size doubles with each good page.
 
 use object_store::{
     Error,
@@ -26,11 +27,18 @@ impl Pager {
     }
 
     pub(super) fn options(&self, prefix: &str) -> PaginatedListOptions {
-        // Asked for one key without an offset, MinIO ends the listing at the directory marker of the prefix.
-        let first = (self.max_keys == 1 && !prefix.is_empty()).then(|| prefix.to_owned());
+        let offset = if self.token.is_some() {
+            None
+        } else if self.offset.is_none() && self.max_keys == 1 && !prefix.is_empty() {
+            // Asked for one key without an offset, MinIO ends the listing at the directory marker of the
+            // prefix.
+            Some(prefix.to_owned())
+        } else {
+            self.offset.clone()
+        };
         PaginatedListOptions {
             page_token: self.token.clone(),
-            offset: self.offset.clone().or(first).filter(|_| self.token.is_none()),
+            offset,
             max_keys: Some(self.max_keys),
             ..PaginatedListOptions::default()
         }
@@ -41,19 +49,24 @@ impl Pager {
         Pager { token: Some(token), max_keys: MAX_KEYS.min(2 * self.max_keys), ..self }
     }
 
-    /// Handles a failed page. Returns the key, or the directory with its `/`, that it skips. Gives the error
-    /// back if it has another cause, or if the store has ignored the last offset.
+    /// Prepares the next request after a failed page. Returns the key, or the directory with its `/`, that is
+    /// skipped, or `None` if the page is only tried again with fewer keys.
+    ///
+    /// Gives the error back if it has another cause, or if the store has ignored the last offset.
     pub(super) fn recover(&mut self, error: Error) -> Result<Option<String>, Error> {
         let Some(name) = invalid_name(&error) else { return Err(error) };
         if self.max_keys > 1 {
             self.max_keys = self.max_keys.div_ceil(4);
             return Ok(None);
         }
+
+        // All keys in an invalid directory are invalid, so the offset skips them together.
         let offset = Some(if name.ends_with('/') { format!("{name}{}", char::MAX) } else { name.clone() });
         if offset <= self.offset {
             return Err(error);
         }
-        (self.token, self.offset) = (None, offset);
+        self.token = None;
+        self.offset = offset;
         Ok(Some(name))
     }
 }
@@ -66,8 +79,9 @@ fn invalid_name(error: &Error) -> Option<String> {
     else {
         return None;
     };
-    let valid = path.split('/').take_while(|name| !name.is_empty() && PathPart::parse(name).is_ok()).count();
-    Some(path.split_inclusive('/').take(valid + 1).collect())
+    let valid_segments =
+        path.split('/').take_while(|name| !name.is_empty() && PathPart::parse(name).is_ok()).count();
+    Some(path.split_inclusive('/').take(valid_segments + 1).collect())
 }
 
 #[cfg(test)]
@@ -82,6 +96,7 @@ mod tests {
         let mut keys = Vec::from(["in/\t", "in/0700\r", "in/0700\r\r", "in/z/../a"].map(String::from));
         keys.extend(valid.iter().flat_map(|key| [key.clone(), key.replace('/', "//")]));
         keys.sort();
+
         let mut pager = Pager::new();
         let mut listed = Vec::new();
         let mut skipped = Vec::new();
@@ -99,6 +114,7 @@ mod tests {
                 Err(error) => skipped.extend(pager.recover(error.into()).unwrap()),
             }
         }
+
         assert_eq!(listed, valid);
         assert_eq!(skipped, ["in/\t", "in//", "in/0700\r", "in/0700\r\r", "in/z/../"]);
     }

@@ -1,4 +1,4 @@
-//! Files, for `tests/fuzz`.
+//! The entry point through which `tests/fuzz` runs the framing and decoding of text files.
 
 use bytes::Bytes;
 use embergrid_core::partition::RecordOp;
@@ -10,10 +10,11 @@ use crate::{decode::Probe, source::Item};
 impl Probe {
     /// Splits a file that arrives in chunks into records, and decodes them. A bad header is the only record.
     pub fn file(&self, file: &[u8], chunk_bytes: usize) -> Result<Vec<Result<(Key, RecordOp)>>> {
-        Ok(match decode(Records::new(&TextFormat::new(&self.0)?, "file", 0), file, chunk_bytes) {
-            Ok(items) => items.into_iter().map(|item| item.decoded.and_then(Self::parts)).collect(),
-            Err(error) => vec![Err(error)],
-        })
+        let records = Records::new(&TextFormat::new(&self.0)?, "file", 0);
+        match decode(records, file, chunk_bytes) {
+            Ok(items) => Ok(items.into_iter().map(|item| item.decoded.and_then(Self::parts)).collect()),
+            Err(error) => Ok(vec![Err(error)]),
+        }
     }
 }
 

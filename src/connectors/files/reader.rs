@@ -1,4 +1,7 @@
-//! Reads the records of one version of a file.
+//! Reads the records of one version of a file, with one interface for text and for Parquet.
+//!
+//! Text is fetched in chunks on a blocking thread by [`Content`], which decompresses it, and is then split
+//! and decoded by [`Records`]. Parquet is left to [`ParquetFile`].
 
 use std::sync::Arc;
 
@@ -8,8 +11,9 @@ use parking_lot::Mutex;
 use super::{Scratch, blocking, content::Content, listing::File, records::Records};
 use crate::{parquet::ParquetFile, source::Item};
 
-/// The bytes of text that are read at once, and those that are read to see how a file begins.
+/// The number of bytes of text that are read at once.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
+/// The number of bytes that are read to see how a file begins.
 pub(super) const SAMPLE_BYTES: usize = 4 << 10;
 
 /// A reader up to the listed size of a file. Its errors are `invalid` for a bad file.
@@ -23,6 +27,7 @@ pub(super) struct TextFile {
     content: Arc<Mutex<Content>>,
     records: Records,
     chunk_bytes: usize,
+    /// Whether the end of the file ends its last record. It is cleared once that record was returned.
     is_complete: bool,
 }
 
@@ -38,7 +43,12 @@ impl TextFile {
             let length = self.chunk_bytes;
             let bytes = blocking(move || content.lock().read(position, length)).await?;
             if bytes.is_empty() {
-                return std::mem::take(&mut self.is_complete).then(|| self.records.finish()).transpose();
+                // In a file that may still grow, a last record without a line break waits for its rest.
+                if !self.is_complete {
+                    return Ok(None);
+                }
+                self.is_complete = false;
+                return self.records.finish().map(Some);
             }
             self.records.fill(bytes.into());
         }
@@ -47,7 +57,10 @@ impl TextFile {
 }
 
 impl Reader {
-    /// Before the first read: goes on after `start`, in a split whose greatest watermark is `furthest`.
+    /// Makes the reader go on after `start`. Call it before the first read.
+    ///
+    /// `furthest` is the greatest offset that any partition has applied. It tells a Parquet file in which
+    /// order its rows were begun.
     pub(super) fn resume(&mut self, start: Offset, furthest: Offset) {
         match self {
             Reader::Text(text) => text.records.resume(start),
@@ -55,7 +68,7 @@ impl Reader {
         }
     }
 
-    /// Some further records, or possibly no record; none at the end.
+    /// Returns the next records, or `None` at the end. The list may be empty before the end.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         match self {
             Reader::Text(text) => text.next().await,
@@ -71,14 +84,16 @@ impl Reader {
         }
     }
 
-    /// The stored bytes that are read; for Parquet, in proportion to the rows.
+    /// Estimates how many stored bytes are read. For Parquet, that is in proportion to the rows. A compressed
+    /// file counts as unread until its end.
     pub(super) fn bytes_read(&self, file: &File) -> u64 {
         match self {
             Reader::Text(_) if self.is_compressed() => 0,
             Reader::Text(_) => self.end().major,
             Reader::Parquet(parquet) => {
-                (u128::from(file.size) * u128::from(self.end().major) / u128::from(parquet.rows().max(1)))
-                    as u64
+                let rows_read = u128::from(self.end().major);
+                let rows = u128::from(parquet.rows().max(1));
+                (u128::from(file.size) * rows_read / rows) as u64
             }
         }
     }
@@ -103,8 +118,11 @@ impl Reader {
 
     /// Fails if the header of a CSV file does not fit the map. It may consume records.
     pub(super) async fn check_header(&mut self) -> Result<()> {
-        if let Reader::Text(text) = self {
-            while text.records.needs_header() && text.next().await?.is_some() {}
+        let Reader::Text(text) = self else { return Ok(()) };
+        while text.records.needs_header() {
+            if text.next().await?.is_none() {
+                break;
+            }
         }
         Ok(())
     }

@@ -1,4 +1,9 @@
-//! Decodes the records of a file in `json`, `csv` or `text`.
+//! Decodes the records of a text file, in the encoding `json`, `csv` or `text`, into writes of rows.
+//!
+//! The caller reads the file and hands its bytes to [`Records`], which splits them with a [`Framer`] and
+//! decodes each record. An offset consists of the length (`major`) and the CRC-32 (`minor`) of the file up to
+//! the end of a record. The same decoder serves the retry of dead letters, the records that could not be
+//! written.
 
 use std::{fmt, sync::Arc};
 
@@ -23,11 +28,14 @@ use crate::{
 
 /// The most records that are decoded before they are passed on.
 const BATCH_RECORDS: usize = 512;
-/// Added to the checksum at the start of a record, it gives the offset of the first of the record's two
-/// writes.
+/// A flag in the minor part of an offset, above the 32 bits of the checksum.
+///
+/// One record may give two writes, a removal and a put, and each needs an offset of its own. The removal gets
+/// the offset at the record's start with this flag, which sorts after the previous record.
 const WITHIN: u64 = 1 << 32;
 
-/// The last boundary of records at or before a watermark.
+/// The last record boundary at or before a watermark, the offset that a partition has applied. A reader that
+/// resumes there reads a half-applied record again.
 pub(super) fn boundary(watermark: Offset) -> Offset {
     Offset { minor: watermark.minor & !WITHIN, ..watermark }
 }
@@ -56,15 +64,16 @@ pub(super) struct Records {
     format: TextFormat,
     framer: Framer,
     header: Option<Bytes>,
+    /// The offset up to which records are skipped.
     start: Offset,
     path: String,
     seed: u64,
-    /// The bytes at the position.
+    /// The bytes that were read but not yet framed. They begin at [`position`](Self::position).
     buffer: Bytes,
 }
 
 impl Records {
-    /// `seed` stands for the file in `@id`.
+    /// Begins at the start of a file. `seed` stands for the file in the `@id` of its records.
     pub(super) fn new(format: &TextFormat, path: &str, seed: u64) -> Self {
         let format = format.clone();
         let start = Offset::ZERO;
@@ -112,10 +121,11 @@ impl Records {
         self.buffer = bytes;
     }
 
-    /// Decodes some of the bytes that it was given. Fails if the header does not fit the map.
+    /// Decodes some of the buffered bytes. Fails if the header does not fit the map.
     pub(super) fn decode(&mut self) -> Result<Vec<Item>> {
-        let mut input = &self.buffer[..];
+        // The header is taken alone, because the reader may have to skip ahead after it.
         let count = if self.needs_header() { 1 } else { BATCH_RECORDS };
+        let mut input = &self.buffer[..];
         let mut records = Vec::with_capacity(count);
         records.extend(std::iter::from_fn(|| self.framer.next(&mut input)).take(count));
         self.buffer = self.buffer.slice_ref(input);
@@ -124,7 +134,7 @@ impl Records {
 
     /// The last record of a complete file, if it has no line break.
     pub(super) fn finish(&mut self) -> Result<Vec<Item>> {
-        let records = Vec::from_iter(self.framer.finish());
+        let records = self.framer.finish().into_iter().collect();
         self.items(records)
     }
 
@@ -133,41 +143,38 @@ impl Records {
             self.header = records.pop().map(|record| record.bytes);
             self.resume(self.start);
         }
+
+        // All files of the source share the decoder, so it may have had another header since the last batch.
         let mut decoder = self.format.decoder.lock();
-        // The decoder may have had another file since the last batch.
         if let Some(header) = &self.header {
             decoder.read_header(&self.path, header)?;
         }
+
         let mut items = Vec::with_capacity(records.len());
         let file =
             Arc::new(TextFile { path: self.path.clone(), seed: self.seed, header: self.header.clone() });
         for Record { start, end, bytes, is_overlong } in records {
-            let (writes, context) = match is_overlong {
-                true => (too_long().into(), Context::None),
-                false => (
-                    writes(&mut decoder, &file, &bytes, end.major),
-                    Context::Line { file: file.clone(), end: end.major },
-                ),
+            let (writes, context) = if is_overlong {
+                (too_long().into(), Context::None)
+            } else {
+                let context = Context::Line { file: file.clone(), end: end.major };
+                (writes(&mut decoder, &file, &bytes, end.major), context)
             };
-            push_writes(
-                &mut items,
-                writes,
-                Offset { minor: start.minor | WITHIN, ..start },
-                end,
-                bytes,
-                context,
-            );
+            let within = Offset { minor: start.minor | WITHIN, ..start };
+            push_writes(&mut items, writes, within, end, bytes, context);
         }
         Ok(items)
     }
 }
 
+/// Decodes one record, which ends at the byte position `end` of its file.
 #[inline]
 fn writes(decoder: &mut Decoder, file: &TextFile, record: &[u8], end: u64) -> Writes {
     let id = RecordId { seed: file.seed, record, end };
     decoder.writes(&Metadata { id: Some(&id), ..Metadata::of(&file.path) }, record)
 }
 
+/// The decoder for the dead letters of a source of text files.
 pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
     Ok(Box::new(TextFormat::new(source)?))
 }
@@ -177,14 +184,18 @@ impl RetryDecoder for TextFormat {
         Box::pin(async move {
             let Context::Line { file, end } = context else { return Ok(incomplete()) };
             let mut decoder = self.decoder.lock();
-            let header =
-                file.header.as_ref().map_or(Ok(()), |header| decoder.read_header(&file.path, header));
-            Ok(header.map_or_else(Writes::from, |()| writes(&mut decoder, &file, &record, end)))
+            if let Some(header) = &file.header
+                && let Err(error) = decoder.read_header(&file.path, header)
+            {
+                return Ok(Writes::from(error));
+            }
+            Ok(writes(&mut decoder, &file, &record, end))
         })
     }
 }
 
-/// `@id`. It has no inode, which a copy changes; the record's hash tells apart files that begin alike.
+/// The `@id` of a record. It does not depend on the inode, which changes when a log is copied. The hash of
+/// the record tells apart files that begin alike.
 struct RecordId<'a> {
     seed: u64,
     record: &'a [u8],

@@ -1,5 +1,14 @@
-//! The registry of a file source: the files that it knows, and the changes that keep the catalog up to date.
-//! No I/O.
+//! The registry of a file source: the files that it knows, and how far each was read. It does no I/O.
+//!
+//! Each file has a checkpoint, which must survive the task. So the catalog, the cluster's replicated
+//! metadata, keeps it in one of two forms:
+//!
+//! - A file that is being read is an open *split*, whose identity holds the checkpoint. Its progress is in
+//!   the *watermarks*: for each partition, the last offset that it has applied.
+//! - Once all its records are committed, the split closes, and the checkpoint is stored as a *finished file*.
+//!
+//! A new task rebuilds the registry from both. [`Registry::checkpoint`] gives the changes that keep the
+//! catalog up to date.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,23 +30,23 @@ pub(super) struct Registry {
     pub(super) entries: BTreeMap<u64, Entry>,
     /// The time of day at which the source was created or reset.
     pub(super) started_ms: Option<i64>,
-    /// The finished files of the catalog.
+    /// The finished files as the catalog has them.
     stored: BTreeMap<u64, Mark>,
 }
 
 /// A known file.
 pub(super) struct Entry {
     pub(super) mark: Mark,
-    /// The listed file that has its content.
+    /// The listed file that has the entry's content.
     pub(super) file: Option<Arc<File>>,
-    /// The time of the first listing without one.
+    /// The time of the first listing without such a file.
     pub(super) missing_us: Option<u64>,
-    /// Whether another file has had its path since it went. If its content returns there, that is a new
-    /// version.
+    /// Whether the file has gone, and another one has had its path since. If its content returns to that
+    /// path, it counts as a new version.
     pub(super) is_superseded: bool,
     /// Whether an earlier task knew this log, and the present one has neither found it nor reported its loss.
     pub(super) is_unaccounted: bool,
-    /// An offset shortly before the mark's, from which a long file is verified after an append.
+    /// An offset shortly before the checkpoint's, from which a long file is verified after an append.
     pub(super) anchor: Offset,
     pub(super) split: Option<OpenSplit>,
 }
@@ -47,21 +56,24 @@ pub(super) struct OpenSplit {
     pub(super) id: SplitId,
     /// The name of the file when the split was opened.
     pub(super) name: String,
-    /// The greatest watermark. It is beyond the mark while records are read again.
+    /// The greatest watermark. It is beyond the file's checkpoint while records are read again.
     pub(super) furthest: Offset,
-    /// The mark of an earlier task that read the file to its end and then saw it go.
+    /// The checkpoint of an earlier task that read the file to its end and then saw it go. It shows that no
+    /// records are lost.
     pub(super) farewell: Option<Mark>,
-    /// Whether the split's watermarks lie beyond what any file has. It closes without waiting for their
-    /// release.
+    /// Whether the split's watermarks lie beyond what any file has. Its records cannot be read again anyway,
+    /// so it closes without waiting for their release.
     pub(super) is_cut: bool,
     /// Whether all records that were read are committed.
     pub(super) is_committed: bool,
-    /// Whether the split's committed records are no longer needed (protocol rule 74).
+    /// Whether the records have been committed for so long that not even a power loss would require reading
+    /// them again (protocol rule 74).
     pub(super) is_released: bool,
 }
 
 impl Entry {
     fn new(mark: Mark) -> Self {
+        // Only logs have an inode.
         let is_unaccounted = mark.inode != 0 && !mark.is_absent;
         Entry {
             mark,
@@ -88,7 +100,7 @@ impl Entry {
 
     /// The entry's file, if that has unread records.
     pub(super) fn unread(&self) -> Option<&Arc<File>> {
-        self.file.as_ref().filter(|_| self.mark.extent == Extent::Unread)
+        if self.mark.extent == Extent::Unread { self.file.as_ref() } else { None }
     }
 
     /// Notes that the records up to an offset were read.
@@ -114,11 +126,14 @@ impl Extent {
 }
 
 impl Registry {
-    /// None if a mark is malformed.
+    /// Rebuilds the registry from the catalog's finished files. Returns `None` if a checkpoint is malformed.
     pub(super) fn new(finished: &BTreeMap<u64, Arc<str>>) -> Option<Self> {
-        let marks = finished.iter().filter(|(key, _)| **key != START_KEY);
-        let stored: BTreeMap<_, _> =
-            marks.map(|(key, mark)| Some((*key, Mark::decode(mark)?))).collect::<Option<_>>()?;
+        let mut stored = BTreeMap::new();
+        for (key, text) in finished {
+            if *key != START_KEY {
+                stored.insert(*key, Mark::decode(text)?);
+            }
+        }
         Some(Registry {
             entries: stored.iter().map(|(key, mark)| (*key, Entry::new(*mark))).collect(),
             started_ms: finished.get(&START_KEY).and_then(|text| text.parse().ok()),
@@ -132,22 +147,25 @@ impl Registry {
         while key == START_KEY || self.entries.contains_key(&key) {
             key = key.wrapping_add(1);
         }
+
         let entry = Entry::new(Mark::new(file, end, extent));
         self.entries.insert(key, Entry { file: Some(file.clone()), is_unaccounted: false, ..entry });
         key
     }
 
-    /// The split that reads on in a file.
+    /// The split to open for the unread records of an entry. Returns `None` if there are none.
     pub(super) fn split(&self, key: u64) -> Option<Split> {
         let entry = self.entries.get(&key)?;
         let file = entry.unread()?;
+
         // A task that repeats the proposal of its predecessor must give the same identity, even if the log
         // has grown.
         let mark = Mark { version: if file.is_lake() { file.version } else { 0 }, ..entry.mark };
         Some(Split { name: file.name.clone(), identity: format!("{key}:{}", mark.encode()), start: mark.end })
     }
 
-    /// Tracks an open split by its least and greatest watermark. Returns its key; none if it is not that of a
+    /// Attaches an open split to its entry, which is created if necessary. `start` and `furthest` are its
+    /// least and its greatest watermark. Returns the entry's key, or `None` if the split is not that of a
     /// file.
     pub(super) fn track(
         &mut self,
@@ -158,18 +176,18 @@ impl Registry {
     ) -> Option<u64> {
         let start = boundary(start);
         let furthest = boundary(furthest);
+
         let (key, mark) = split.identity.split_once(':')?;
         let key: u64 = key.parse().ok()?;
-        let mark: _ = Mark { end: start, ..Mark::decode(mark)? };
+        let mark = Mark { end: start, ..Mark::decode(mark)? };
         let entry = self.entries.entry(key).or_insert_with(|| Entry::new(mark));
         if entry.file.is_none() {
             entry.mark = mark;
         }
-        let farewell = self
-            .stored
-            .get(&key)
-            .copied()
-            .filter(|mark| mark.end.major == furthest.major && furthest > split.start);
+
+        // A stored checkpoint that ends where this split's watermarks do was written after its last record.
+        let stored = self.stored.get(&key).copied();
+        let farewell = stored.filter(|mark| mark.end.major == furthest.major && furthest > split.start);
         let name = split.name.clone();
         entry.split = Some(OpenSplit {
             id,
@@ -183,7 +201,7 @@ impl Registry {
         Some(key)
     }
 
-    /// The first checkpoint of a new or reset source.
+    /// The first change of the catalog for a new or reset source, which also records when it started.
     pub(super) fn start(&mut self, now_ms: i64) -> SplitChange {
         self.started_ms = Some(now_ms);
         let mut change = self.checkpoint();
@@ -194,19 +212,33 @@ impl Registry {
     /// Closes the splits that are done, and returns the change that brings the catalog up to date.
     pub(super) fn checkpoint(&mut self) -> SplitChange {
         let mut change = SplitChange::default();
-        for (key, entry) in self.entries.iter_mut().filter(|(_, entry)| entry.mark.extent != Extent::Unread) {
+        for (key, entry) in &mut self.entries {
+            if entry.mark.extent == Extent::Unread {
+                continue;
+            }
+
             let closed =
                 entry.split.take_if(|split| split.is_committed && (split.is_released || split.is_cut));
-            change.close.extend(closed.map(|split| split.id));
-            let is_final =
-                entry.split.as_ref().is_none_or(|split| split.is_committed && entry.file.is_none());
-            if is_final && self.stored.insert(*key, entry.mark) != Some(entry.mark) {
-                change.finish.push((*key, entry.mark.encode().into()));
+            if let Some(split) = closed {
+                change.close.push(split.id);
+            }
+
+            // If the file has gone, its checkpoint is stored even before the split closes. Otherwise a new
+            // task would find a split without a file, and report lost records.
+            let is_final = match &entry.split {
+                Some(split) => split.is_committed && entry.file.is_none(),
+                None => true,
+            };
+            if is_final {
+                let previous = self.stored.insert(*key, entry.mark);
+                if previous != Some(entry.mark) {
+                    change.finish.push((*key, entry.mark.encode().into()));
+                }
             }
         }
-        change
-            .forget
-            .extend(self.stored.extract_if(.., |key, _| !self.entries.contains_key(key)).map(|(key, _)| key));
+
+        let forgotten = self.stored.extract_if(.., |key, _| !self.entries.contains_key(key));
+        change.forget.extend(forgotten.map(|(key, _)| key));
         change
     }
 }

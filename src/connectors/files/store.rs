@@ -1,4 +1,8 @@
-//! A directory or a bucket, as a store of immutable files.
+//! One interface to a local directory or an S3 bucket, as a store of immutable files.
+//!
+//! File sources read through it, and Parquet sinks and backups write through it. Both backends guarantee that
+//! a file is created atomically and at most once, and that a read returns bytes of the version that was asked
+//! for. Calls to a directory run on a blocking thread.
 
 use std::{ops::Range, sync::Arc};
 
@@ -29,7 +33,7 @@ enum Backend {
 pub(crate) struct Object {
     pub(crate) path: String,
     pub(crate) size: u64,
-    /// The ETag; on disk, the size and the time of the last change.
+    /// The ETag of an object. On disk, it is the size and the time of the last change.
     pub(crate) version: String,
 }
 
@@ -56,14 +60,19 @@ impl Store {
         }
     }
 
-    /// The files that match a glob pattern, by path. Names that begin with `.` or `_` are hidden.
+    /// Lists the files that match a glob pattern, sorted by path. Names that begin with `.` or `_` are
+    /// hidden. Fails if a matching file cannot be listed.
     pub(crate) async fn list(&self, pattern: Pattern) -> Result<Vec<Object>> {
         let (objects, listing) = self.survey(pattern.clone()).await?;
         let fault = listing.faults.into_iter().find(|(path, _)| pattern.matches(path));
-        fault.map_or(Ok(objects), |(path, error)| Err(error.within(&path)))
+        match fault {
+            Some((path, error)) => Err(error.within(&path)),
+            None => Ok(objects),
+        }
     }
 
-    /// Like [`list`](Self::list), with a listing that has the faults and the tables, but no files yet.
+    /// Like [`list`](Self::list), but reports the unreadable paths and the tables in a [`Listing`] instead of
+    /// failing. The caller fills in that listing's files.
     pub(super) async fn survey(&self, pattern: Pattern) -> Result<(Vec<Object>, Listing)> {
         match &self.0 {
             Backend::Directory(directory) => directory.run(move |directory| directory.list(&pattern)).await,
@@ -72,7 +81,7 @@ impl Store {
         }
     }
 
-    /// A table in one of these directories.
+    /// Looks for a Delta, Iceberg or Hudi table in these directories.
     pub(super) async fn find_table(&self, directories: Vec<String>) -> Result<Option<Table>> {
         match &self.0 {
             Backend::Directory(directory) => {
@@ -102,8 +111,8 @@ impl Store {
         }
     }
 
-    /// Some bytes of a file. Fails with `conflict` if it has another version now, and with `not_found` if it
-    /// is gone.
+    /// Reads a range of a file. Fails with `conflict` if the file has another version now, and with
+    /// `not_found` if it is gone.
     pub(crate) async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
         let object = object.clone();
         match &self.0 {
@@ -154,7 +163,8 @@ impl Store {
 
     /// Removes an empty directory, if it exists. A bucket has none.
     pub(crate) async fn remove_directory(&self, path: &str) -> Result<()> {
-        let (Some(directory), path) = (self.directory(), path.to_owned()) else { return Ok(()) };
+        let Some(directory) = self.directory() else { return Ok(()) };
+        let path = path.to_owned();
         directory.run(move |directory| directory.unlink(&path, true)).await
     }
 

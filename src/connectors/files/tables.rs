@@ -1,4 +1,7 @@
-//! Recognizes Delta, Iceberg and Hudi tables. Their Parquet files include replaced and deleted rows.
+//! Recognizes Delta, Iceberg and Hudi tables by their metadata, so that a file source can refuse them.
+//!
+//! The Parquet files of such a table include rows that were replaced or deleted. Only the metadata says which
+//! rows are current, so reading the files as they are would give wrong data.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -10,7 +13,7 @@ pub(super) const FORMATS: [(&str, &str, &str); 3] =
 /// The most names that are examined in a directory of metadata.
 pub(super) const MAX_NAMES: usize = 10_000;
 
-/// A table, by its directory.
+/// A table that was found.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Table {
     pub(super) directory: String,
@@ -21,21 +24,27 @@ impl Table {
     /// The table whose metadata includes the file at this path.
     pub(super) fn of_metadata(path: &str) -> Option<Self> {
         let (parent, name) = path.rsplit_once('/')?;
-        let (directory, last) = parent.split_at(parent.rfind('/').map_or(0, |slash| slash + 1));
-        let (format, ..) =
-            FORMATS.into_iter().find(|(_, metadata, part)| last == *metadata && name.contains(part))?;
+        let (directory, parent_name) = parent.split_at(parent.rfind('/').map_or(0, |slash| slash + 1));
+        let (format, ..) = FORMATS
+            .into_iter()
+            .find(|(_, metadata, part)| parent_name == *metadata && name.contains(part))?;
         Some(Table { directory: directory.to_owned(), format })
     }
 
-    /// The table in a directory on disk. It blocks.
+    /// Looks for a table in a directory on disk. This call blocks.
     pub(super) fn at(directory: &Path) -> Option<Self> {
-        let listed =
-            FORMATS.iter().filter_map(|(_, metadata, _)| fs::read_dir(directory.join(metadata)).ok());
-        listed
-            .flat_map(|entries| entries.take(MAX_NAMES))
-            .find_map(|entry| Table::of_metadata(entry.ok()?.path().to_str()?))
+        for (_, metadata, _) in FORMATS {
+            let Ok(entries) = fs::read_dir(directory.join(metadata)) else { continue };
+            for entry in entries.take(MAX_NAMES).flatten() {
+                if let Some(table) = entry.path().to_str().and_then(Table::of_metadata) {
+                    return Some(table);
+                }
+            }
+        }
+        None
     }
 
+    /// The error with which a source refuses this table.
     pub(super) fn refusal(&self) -> Error {
         let directory = if self.directory.is_empty() { "/" } else { &self.directory };
         Error::invalid(format!(
@@ -46,8 +55,12 @@ impl Table {
     }
 }
 
-/// The directories that contain these relative paths, at any depth: the empty one, and the others with their
-/// `/`.
+/// All directories that contain these relative paths. For `a/b/1.parquet` they are `a/b/`, `a/` and the empty
+/// path.
 pub(super) fn directories<'a>(paths: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
-    paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..=at])).chain([""]).collect()
+    let mut directories = BTreeSet::from([""]);
+    for path in paths {
+        directories.extend(path.match_indices('/').map(|(slash, _)| &path[..=slash]));
+    }
+    directories
 }

@@ -1,4 +1,7 @@
-//! Walks the directory of a `files` connection. All calls block.
+//! Finds the files that match a glob pattern in the directory of a `files` connection.
+//!
+//! The walk starts at the pattern's prefix, the part before any wildcard. A subdirectory or a link that
+//! cannot be read is noted as a fault, and the walk goes on without it. All calls block.
 
 use std::{
     fs::{self, DirEntry, Metadata},
@@ -23,16 +26,18 @@ pub(super) struct Found {
 }
 
 impl Directory {
-    /// The regular files that match, by path. Wildcards follow links to files, but not to directories.
-    /// The paths that cannot be read are noted in `listing`.
+    /// Returns the regular files that match, sorted by path. Wildcards follow links to files, but not to
+    /// directories. The paths that cannot be read are noted in `listing`.
     pub(super) fn walk(&self, pattern: &Pattern, listing: &mut Listing) -> Result<Vec<Found>> {
         // A directory that is not mounted must not look like one whose files were deleted.
         self.check()?;
+
         let mut walker =
             Walker { directory: self, confinement: self.for_reading()?, pattern, listing, files: Vec::new() };
         if let Some(top) = optional(walker.confinement.resolve(&self.join(&pattern.prefix)?))? {
             walker.descend(&top, &pattern.prefix, pattern.depth)?;
         }
+
         walker.check_count()?;
         walker.files.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok(walker.files)
@@ -48,14 +53,18 @@ struct Walker<'a> {
 }
 
 impl Walker<'_> {
+    /// Fails if more files were found than a source can remember.
     fn check_count(&self) -> Result<()> {
         self.pattern.check_count(self.files.len() + self.listing.faults.len())
     }
 
+    /// Visits the entries of `directory`, whose relative path is `prefix`, and up to `levels` levels of
+    /// subdirectories.
     fn descend(&mut self, directory: &Path, prefix: &str, levels: usize) -> Result<()> {
-        let unlisted = |error| failed("list", directory, error);
-        for entry in optional(fs::read_dir(directory).map_err(unlisted))?.into_iter().flatten() {
-            let entry = entry.map_err(unlisted)?;
+        let list_error = |error| failed("list", directory, error);
+        let Some(entries) = optional(fs::read_dir(directory).map_err(list_error))? else { return Ok(()) };
+        for entry in entries {
+            let entry = entry.map_err(list_error)?;
             if let Some(name) = entry.file_name().to_str().filter(|name| !Pattern::is_hidden(name)) {
                 self.visit(&entry, format!("{prefix}{name}"), levels);
                 self.check_count()?;
@@ -65,9 +74,11 @@ impl Walker<'_> {
     }
 
     fn visit(&mut self, entry: &DirEntry, path: String, levels: usize) {
-        let (Ok(kind), full) = (entry.file_type(), entry.path()) else { return };
+        let Ok(kind) = entry.file_type() else { return };
+        let full = entry.path();
         let may_descend =
             || levels > 0 && self.pattern.may_enter(&path) && !self.confinement.is_private(&full);
+
         if kind.is_dir() {
             if may_descend()
                 && let Err(error) = self.descend(&full, &format!("{path}/"), levels - 1)
@@ -80,19 +91,21 @@ impl Walker<'_> {
             self.listing.faults.push((path + "/", error.hint("name it in `path`, before any wildcard")));
         } else if self.pattern.matches(&path) {
             match self.file(&full, &path, kind.is_symlink()) {
-                Ok(found) => self.files.extend(found),
+                Ok(Some(found)) => self.files.push(found),
+                Ok(None) => {}
                 Err(error) => self.listing.faults.push((path, error)),
             }
         }
     }
 
+    /// Examines a matching entry. Returns `None` if it has gone, or is not a regular file.
     fn file(&self, full: &Path, path: &str, is_link: bool) -> Result<Option<Found>> {
-        let target = is_link.then(|| self.confinement.target(&self.directory.join(path)?)).transpose()?;
-        let metadata = optional(fs::metadata(full).map_err(|error| failed("open", full, error)))?;
-        Ok(metadata.filter(Metadata::is_file).map(|metadata| Found {
-            path: path.to_owned(),
-            target,
-            metadata,
-        }))
+        let target = if is_link { Some(self.confinement.target(&self.directory.join(path)?)?) } else { None };
+        match optional(fs::metadata(full).map_err(|error| failed("open", full, error)))? {
+            Some(metadata) if metadata.is_file() => {
+                Ok(Some(Found { path: path.to_owned(), target, metadata }))
+            }
+            _ => Ok(None),
+        }
     }
 }

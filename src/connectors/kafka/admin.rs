@@ -1,5 +1,6 @@
-//! Requests for metadata and offsets. They have their own client, since a consumer's connections are busy
-//! with long polls.
+//! Kafka's administrative requests about one topic: its metadata, settings and offsets, and its creation.
+//!
+//! They use a client of their own, since the connections of a reading consumer are busy with long polls.
 
 use std::{ffi::CStr, time::Duration};
 
@@ -19,11 +20,12 @@ use super::{
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The meaning of the end of a partition.
+/// Selects which offset an [`Admin`] reports as the end of a partition.
 #[derive(Clone, Copy)]
 pub(super) enum End {
     /// The last stable offset: open transactions lie after it.
     Stable,
+    /// The high watermark, which includes the records of open transactions.
     HighWatermark,
 }
 
@@ -55,6 +57,7 @@ impl Admin {
         })
     }
 
+    /// Makes a blocking call about the topic. `verb` names it in the error: "failed to VERB the Kafka topic".
     async fn call<T: Send + 'static>(
         &self,
         verb: &str,
@@ -66,41 +69,40 @@ impl Admin {
             .await
     }
 
-    /// The topic; none if it does not exist.
+    /// Describes the topic. Returns `None` if it does not exist.
     pub(super) async fn describe(&self) -> Result<Option<Topic>> {
         self.call("describe", ffi::describe_topic).await
     }
 
-    /// The topic, which must exist.
+    /// Describes the topic, and fails if it does not exist.
     pub(super) async fn require(&self) -> Result<Topic> {
         self.describe().await?.ok_or_else(|| missing_topic(&self.topic))
     }
 
+    /// Creates the topic as a compacted one. With `validate_only`, the broker only checks that it could.
     pub(super) async fn create_compacted(&self, validate_only: bool) -> Result<()> {
         self.call("create", move |client, topic| ffi::create_compacted_topic(client, topic, validate_only))
             .await
     }
 
-    /// A setting of the topic; none if the broker does not tell it.
+    /// Reads a setting of the topic. Returns `None` if the broker does not reveal it.
     pub(super) async fn setting(&self, name: &'static CStr) -> Result<Option<String>> {
         self.call("read the settings of", move |client, topic| ffi::topic_setting(client, topic, name)).await
     }
 
-    /// The offset of a position in each of the first `partitions` partitions.
+    /// Resolves `start` to an offset in each of the first `partitions` partitions.
     pub(super) async fn offsets(&self, partitions: usize, start: Start) -> Result<Vec<u64>> {
         self.call("list the offsets of", move |client, topic| {
-            let list = |at| list_offsets(client, topic, partitions, at);
+            let list = |position| list_offsets(client, topic, partitions, position);
             let found = match start {
                 Start::Earliest => list(Offset::Beginning)?,
                 Start::Latest => list(Offset::End)?,
                 Start::At(time) => {
-                    // The ends come first, so that no record slips in between the two requests.
+                    // A partition that has no record at or after the time starts at its end. The ends are
+                    // listed first, so that a record that arrives between the two requests is not skipped.
                     let ends = list(Offset::End)?;
-                    list(Offset::Offset(time.0.max(0)))?
-                        .into_iter()
-                        .zip(ends)
-                        .map(|(at, end)| at.or(end))
-                        .collect()
+                    let by_time = list(Offset::Offset(time.0.max(0)))?;
+                    by_time.into_iter().zip(ends).map(|(offset, end)| offset.or(end)).collect()
                 }
             };
             found.into_iter().collect::<Option<_>>().ok_or_else(|| Code::LeaderNotAvailable.into())
@@ -109,18 +111,20 @@ impl Admin {
     }
 }
 
-/// ListOffsets, in which a timestamp stands in the place of an offset.
+/// Sends a ListOffsets request. `position` is the beginning, the end, or a timestamp in milliseconds, which
+/// librdkafka takes in the place of an offset.
 fn list_offsets(
     client: &BaseConsumer<Callbacks>,
     topic: &str,
     partitions: usize,
-    at: Offset,
+    position: Offset,
 ) -> std::result::Result<Vec<Option<u64>>, Failure> {
     let mut list = TopicPartitionList::new();
     for partition in (0..).take(partitions) {
-        list.add_partition_offset(topic, partition, at)?;
+        list.add_partition_offset(topic, partition, position)?;
     }
     let list = client.offsets_for_times(list, TIMEOUT)?;
+
     let mut offsets = vec![None; partitions];
     for element in list.elements() {
         element.error()?;
@@ -131,7 +135,7 @@ fn list_offsets(
     Ok(offsets)
 }
 
-/// The number of an offset; none for a logical one.
+/// The number of an offset. `None` for a logical one, such as [`Offset::End`].
 pub(super) fn absolute(offset: Offset) -> Option<u64> {
     offset.to_raw().and_then(|offset| u64::try_from(offset).ok())
 }

@@ -1,4 +1,5 @@
-//! The checks of `apply`. They change nothing in Kafka.
+//! Checks a Kafka connection, source or sink when a user applies it, and samples the records of a topic for a
+//! dry run. The checks change nothing in Kafka.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +24,7 @@ use crate::{
     source::Item,
 };
 
-/// A sample has the records that have come within this time.
+/// The longest wait for the records of a sample.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Logs in to a broker, and to the schema registry.
@@ -52,6 +53,7 @@ pub(crate) async fn check_source(
             topic.partitions
         )));
     }
+
     if preview == 0 {
         return Ok(Vec::new());
     }
@@ -75,12 +77,16 @@ pub(super) async fn sample(
 ) -> Result<Vec<Item>> {
     let name = source.entry.spec.location();
     let mut items = Vec::new();
+
+    // `unread` has the partitions that have records left before their current end, each with its first
+    // offset.
     let starts = admin.offsets(topic.partitions, start).await?;
     let ends = admin.offsets(topic.partitions, Start::Latest).await?;
     let mut unread: Vec<_> =
         (0..).zip(starts).filter(|(partition, start)| *start < ends[*partition as usize]).collect();
     let (reader, mut batches) =
         Reader::start(endpoint, &source.external_name(), name, unread.clone()).await?;
+
     let read = async {
         while items.len() < count && !unread.is_empty() {
             let mut batch = batches.next().await?;
@@ -88,7 +94,11 @@ pub(super) async fn sample(
                 let split = splits::identity(name, topic, record.partition as usize).into();
                 items.extend(decoder.decode(&split, std::slice::from_mut(record)).await?);
             }
-            if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {
+
+            // librdkafka reconnects by itself to a broker that is unreachable.
+            if let Some(failure) = batch.failure
+                && !failure.is_unreachable()
+            {
                 return Err(reader.explain(failure));
             }
             for (partition, position) in batch.positions {
@@ -97,13 +107,15 @@ pub(super) async fn sample(
         }
         Ok(())
     };
+
+    // A timeout is no error: the sample then has the records that have arrived.
     tokio::time::timeout(SAMPLE_TIMEOUT, read).await.unwrap_or(Ok(()))?;
     items.truncate(count);
     Ok(items)
 }
 
-/// Checks that the topic exists, and that the checkpoint topic exists or can be created. Returns a warning of
-/// compaction.
+/// Checks that the topic exists, and for exactly-once delivery that the checkpoint topic exists or can be
+/// created. Returns a warning if the topic's compaction would discard rows.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &KafkaConnection,
@@ -114,6 +126,7 @@ pub(crate) async fn check_sink(
     if sink.entry.spec.delivery == Delivery::ExactlyOnce {
         Checkpoints::new(endpoint, sink.external_name()).check().await?;
     }
+
     match Compaction::of(sink) {
         Some(compaction) => compaction.check(&admin).await,
         None => Ok(None),

@@ -1,4 +1,8 @@
-//! The checkpoint topic of an exactly-once sink: compacted, with one partition and one key.
+//! The topic in which an exactly-once sink keeps its checkpoint, the position from which it resumes.
+//!
+//! The sink writes a checkpoint in each transaction, together with the records that it covers. The topic is
+//! compacted, and has one partition and one key. This module creates it, and finds the last committed
+//! checkpoint when a task starts.
 
 use std::time::Duration;
 
@@ -17,10 +21,10 @@ pub(super) const KEY: &[u8] = b"checkpoint";
 /// The number of offsets before the end that are searched first, and the factor by which the search widens.
 const WINDOW: u64 = 16;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The sink must not end such a transaction itself: it cannot tell which of its partitions have got their
-/// marker.
-const HANGING: &str = "if this lasts, a broker may have left a transaction hanging, there and in the sink's topic: \
-    `kafka-transactions.sh find-hanging` shows it";
+/// The hint for a topic that cannot be read to its end. The sink must not end a hanging transaction itself,
+/// because it cannot tell which of the transaction's partitions have already got their marker.
+const HANGING: &str = "if this lasts, a broker may have left a transaction hanging, there and in the \
+    sink's topic: `kafka-transactions.sh find-hanging` shows it";
 
 /// The checkpoint topic of one sink.
 pub(super) struct Checkpoints {
@@ -49,32 +53,38 @@ impl Checkpoints {
             Ok(None) => admin.create_compacted(validate_only).await,
             described => described.map(drop),
         };
-        ensured.map_err(|error| match error.is_transient() {
-            true => error,
-            false => error.hint(
-                "the sink keeps its position there: grant the user Create, Describe, Read and Write on topics with the prefix `embergrid_`, or set `delivery = \"at_least_once\"`",
-            ),
+
+        ensured.map_err(|error| {
+            if error.is_transient() {
+                return error;
+            }
+            error.hint(
+                "the sink keeps its position there: grant the user Create, Describe, Read and Write on \
+                 topics with the prefix `embergrid_`, or set `delivery = \"at_least_once\"`",
+            )
         })
     }
 
-    /// The last committed checkpoint. Call it after fencing, which completes the transactions of earlier
-    /// tasks.
+    /// Reads the last committed checkpoint. Call it after fencing the earlier tasks of the sink, which
+    /// completes their transactions.
     pub(super) async fn last(&self) -> Result<Option<Checkpoint>> {
         let admin = Admin::new(&self.endpoint, &self.topic, End::HighWatermark)?;
         let start = admin.offsets(1, Start::Earliest).await?[0];
         let end = admin.offsets(1, Start::Latest).await?[0];
+
+        // The last offsets may hold only transaction markers and aborted records, so search backwards from
+        // the end in a growing window.
         let mut from = end;
         let mut window = WINDOW;
         while from > start {
-            (from, window) = (end.saturating_sub(window).max(start), window.saturating_mul(WINDOW));
-            let found =
-                tokio::time::timeout(READ_TIMEOUT, self.last_between(from, end)).await.map_err(|_| {
-                    Error::unavailable(format!(
-                        "failed to read the Kafka topic `{}` to its end in time",
-                        self.topic
-                    ))
-                    .hint(HANGING)
-                })??;
+            from = end.saturating_sub(window).max(start);
+            window = window.saturating_mul(WINDOW);
+
+            let Ok(read) = tokio::time::timeout(READ_TIMEOUT, self.last_between(from, end)).await else {
+                let message = format!("failed to read the Kafka topic `{}` to its end in time", self.topic);
+                return Err(Error::unavailable(message).hint(HANGING));
+            };
+            let found = read?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -82,27 +92,35 @@ impl Checkpoints {
         Ok(None)
     }
 
+    /// Reads the topic from the offset `from` until it reaches `end`, and returns the last committed
+    /// checkpoint there.
     async fn last_between(&self, from: u64, end: u64) -> Result<Option<Checkpoint>> {
         let (reader, mut batches) =
             Reader::start(&self.endpoint, &self.topic, &self.topic, vec![(0, from)]).await?;
+
         let mut last = None;
         let mut position = from;
         while position < end {
             let batch = batches.next().await?;
-            if let Some(failure) = batch.failure.filter(|failure| !failure.is_unreachable()) {
+            if let Some(failure) = batch.failure
+                && !failure.is_unreachable()
+            {
                 return Err(reader.explain(failure));
             }
-            last = batch.records.into_iter().rfind(|record| record.key.as_deref() == Some(KEY)).or(last);
-            position = batch.positions.first().map_or(position, |(_, position)| *position);
+            if let Some(record) = batch.records.into_iter().rfind(|record| record.key.as_deref() == Some(KEY))
+            {
+                last = Some(record);
+            }
+            if let Some((_, reached)) = batch.positions.first() {
+                position = *reached;
+            }
         }
-        last.and_then(|record| record.value).map(|value| serde_json::from_slice(&value)).transpose().map_err(
-            |_| {
-                Error::invalid(format!(
-                    "the last record of the Kafka topic `{}` is not a checkpoint",
-                    self.topic
-                ))
+
+        let Some(value) = last.and_then(|record| record.value) else { return Ok(None) };
+        let checkpoint = serde_json::from_slice(&value).map_err(|_| {
+            Error::invalid(format!("the last record of the Kafka topic `{}` is not a checkpoint", self.topic))
                 .hint("only the sink may write to that topic: delete the topic, and reset the sink")
-            },
-        )
+        })?;
+        Ok(Some(checkpoint))
     }
 }

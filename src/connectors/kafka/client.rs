@@ -1,4 +1,8 @@
-//! A librdkafka client with a thread of its own, which serves its events and finally drops it: that can hang.
+//! Adapts a librdkafka consumer or producer to async code.
+//!
+//! librdkafka runs its callbacks only while it is polled, its calls block, and destroying a client can hang.
+//! So each [`Client`] has a thread of its own, which polls it and finally drops it, and blocking calls go
+//! through `spawn_blocking`. The callbacks report to the async side through [`Events`].
 
 use std::{
     convert::Infallible,
@@ -46,13 +50,13 @@ impl Endpoint {
         Ok(Endpoint { config: settings::config(options, connection)?, tokens })
     }
 
-    /// The value of a setting, unless it is librdkafka's default.
+    /// The value of a setting. `None` if it is left at librdkafka's default.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         self.config.get(name)
     }
 
-    /// Creates a client with further settings. Its thread calls `poll`, which waits for about [`POLL`], until
-    /// the client is dropped, and then `close`.
+    /// Creates a client with additional `settings`, and starts its thread. The thread calls `poll`, which
+    /// should block for about [`POLL`], until the [`Client`] is dropped. Then it calls `close`.
     pub(super) fn client<C: FromClientConfigAndContext<Callbacks> + Send + Sync + 'static>(
         &self,
         settings: &[(&str, &str)],
@@ -66,6 +70,8 @@ impl Endpoint {
         let events = Arc::new(Events::default());
         let callbacks = Callbacks { events: events.clone(), tokens: self.tokens.clone() };
         let native: Arc<C> = Arc::new(config.create_with_context(callbacks).map_err(bad_settings)?);
+
+        // Nothing is ever sent on this channel. The thread only watches for it to disconnect.
         let (alive, dropped) = mpsc::channel();
         let polled = native.clone();
         let serve = move || {
@@ -83,14 +89,16 @@ impl Endpoint {
 
 /// A consumer or a producer.
 pub(super) struct Client<C> {
-    /// Dropped before `_alive`, so that it is never the last reference.
+    /// Declared, and so dropped, before `_alive`. The thread then still holds its reference, so the
+    /// destruction, which can hang, does not happen here.
     pub(super) native: Arc<C>,
     pub(super) events: Arc<Events>,
+    /// Dropping this ends the client's thread.
     _alive: mpsc::Sender<Infallible>,
 }
 
 impl<C: Send + Sync + 'static> Client<C> {
-    /// Makes a blocking call, which must have a timeout. `action` completes "failed to".
+    /// Makes a blocking call, which must have a timeout. `action` names it in the error: "failed to ACTION".
     pub(super) async fn call<T: Send + 'static>(
         &self,
         action: &str,
@@ -100,7 +108,9 @@ impl<C: Send + Sync + 'static> Client<C> {
         let result = tokio::task::spawn_blocking(move || call(&native))
             .await
             .map_err(|error| Error::internal(format!("failed to {action}: {error}")))?;
+
         let value = result.map_err(|failure| self.events.explain(failure, action))?;
+        // A broker has answered, so any earlier failure to connect is over.
         *self.events.cause.lock() = None;
         Ok(value)
     }
@@ -109,30 +119,39 @@ impl<C: Send + Sync + 'static> Client<C> {
 /// The state that a client's callbacks report.
 #[derive(Default)]
 pub(super) struct Events {
-    /// The reason why connections fail. Only the error callback tells a wrong password from a wrong CA or
-    /// port.
+    /// The reason why connections fail. Calls merely time out in that case, and only the error callback tells
+    /// a wrong password from a wrong CA or port.
     cause: Mutex<Option<Failure>>,
     /// The number of delivery reports, successful or not.
     pub(super) reports: AtomicUsize,
     /// The first failed delivery. It is set before its report is counted.
     pub(super) undelivered: Mutex<Option<Failure>>,
+    /// Notified after each delivery report.
     pub(super) reported: Notify,
 }
 
 impl Events {
-    /// The error for a failure, with the underlying cause if the brokers did not answer.
+    /// Turns a failure into an error for the user. If the failure says only that the brokers did not answer,
+    /// the recorded cause takes its place.
     pub(super) fn explain(&self, failure: Failure, action: &str) -> Error {
-        self.cause.lock().clone().filter(|_| failure.is_unreachable()).unwrap_or(failure).explain(action)
+        match &*self.cause.lock() {
+            Some(cause) if failure.is_unreachable() => cause.explain(action),
+            _ => failure.explain(action),
+        }
     }
 
+    /// Records a failure as the cause, unless it is vaguer than the known one. For example, "all brokers
+    /// down" must not replace the failed login that has led to it.
     fn note(&self, failure: Failure) {
         let mut cause = self.cause.lock();
-        let is_vaguer = |known: &Failure| {
-            failure.code == Code::AllBrokersDown || (failure.is_unreachable() && !known.is_unreachable())
-        };
-        if !cause.as_ref().is_some_and(is_vaguer) {
-            *cause = Some(failure);
+        if let Some(known) = &*cause {
+            let is_vaguer =
+                failure.code == Code::AllBrokersDown || (failure.is_unreachable() && !known.is_unreachable());
+            if is_vaguer {
+                return;
+            }
         }
+        *cause = Some(failure);
     }
 }
 
@@ -158,7 +177,8 @@ impl ClientContext for Callbacks {
         &self,
         _: Option<&str>,
     ) -> std::result::Result<OAuthToken, Box<dyn std::error::Error>> {
-        Ok(self.tokens.as_ref().ok_or("the connection has no token endpoint")?.fetch_blocking()?)
+        let tokens = self.tokens.as_ref().ok_or("the connection has no token endpoint")?;
+        Ok(tokens.fetch_blocking()?)
     }
 }
 

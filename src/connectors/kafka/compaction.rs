@@ -1,4 +1,7 @@
-//! Warns of a compacted topic in which the rows of an entity share a record key.
+//! Warns if the compaction of a sink's topic would discard rows.
+//!
+//! By default, the key of a Kafka record is the row's affinity (such as the card of a payment), which many
+//! rows share. A compacted topic keeps only the last record of each key, and so only one row for each card.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,16 +20,22 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
-    /// None if the record keys identify rows, or if the user has chosen them.
+    /// Returns `None` if the sink needs no warning, because its record keys identify rows or the user has
+    /// chosen them.
     pub(super) fn of(sink: &SinkDefinition) -> Option<Self> {
         let spec = &sink.entry.spec;
+        if spec.key.is_some() || spec.removals == Removals::Delete {
+            return None;
+        }
+
         let map = &sink.map.map;
-        let schema = map.schema().filter(|_| spec.key.is_none() && spec.removals != Removals::Delete)?;
+        let schema = map.schema()?;
         let key = map.key_name.as_deref().unwrap_or("__key");
         let affinity = &schema.columns()[schema.affinity()?].name;
         let warning = format!(
-            "the topic `{}` is compacted, and will keep only the last record of each `{affinity}`: give the sink \
-             `key = [{key:?}, {affinity:?}]` to keep every row, or `key = [{affinity:?}]` if that is intended",
+            "the topic `{}` is compacted, and will keep only the last record of each `{affinity}`: give the \
+             sink `key = [{key:?}, {affinity:?}]` to keep every row, or `key = [{affinity:?}]` if that is \
+             intended",
             spec.location()
         );
         Some(Compaction { warning })
@@ -35,10 +44,12 @@ impl Compaction {
     /// The warning, if the topic is compacted now.
     pub(super) async fn check(&self, admin: &Admin) -> Result<Option<String>> {
         let policy = admin.setting(c"cleanup.policy").await?;
-        Ok(policy.filter(|policy| policy.contains("compact")).map(|_| self.warning.clone()))
+        let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
+        Ok(if is_compacted { Some(self.warning.clone()) } else { None })
     }
 
-    /// Keeps the warning up to date. The producer reports brokers that cannot be reached.
+    /// Keeps the warning in `status` up to date. Errors are ignored, since the sink's producer already
+    /// reports unreachable brokers.
     pub(super) async fn watch(self, admin: Admin, status: Arc<TaskStatus>) {
         loop {
             if let Ok(warning) = self.check(&admin).await {

@@ -1,4 +1,4 @@
-//! librdkafka's errors, with their remedies.
+//! Translates librdkafka's errors into errors for users, with a hint at the setting or permission to correct.
 
 use embergrid_types::Error;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -30,7 +30,7 @@ impl From<KafkaError> for Failure {
 }
 
 impl Failure {
-    /// Whether it says no more than that a broker did not answer.
+    /// Whether the failure says no more than that a broker did not answer.
     pub(super) fn is_unreachable(&self) -> bool {
         matches!(
             self.code,
@@ -43,7 +43,8 @@ impl Failure {
         )
     }
 
-    /// The error for users. `action` completes "failed to".
+    /// Builds the error "failed to ACTION". It is `invalid` if the user has something to correct, and
+    /// `unavailable` if the failure may pass by itself.
     pub(super) fn explain(&self, action: &str) -> Error {
         let message = format!("failed to {action}: {}", self.reason);
         match self.remedy() {
@@ -59,26 +60,29 @@ impl Failure {
                 "check `sasl`: the mechanism, the user, and the secret with the password"
             }
             Code::SSL => {
-                "check that `ca` names the CA of the brokers' certificates, that these name the brokers' hosts, and `cert` and `key` if the brokers require them"
+                "check that `ca` names the CA of the brokers' certificates, that these name the brokers' \
+                 hosts, and `cert` and `key` if the brokers require them"
             }
             Code::Resolve => "check the host names in `brokers`, and the brokers' `advertised.listeners`",
             Code::TopicAuthorizationFailed => "grant the user Describe, and Read or Write, on the topic",
             Code::TransactionalIdAuthorizationFailed => {
-                "grant the user Describe and Write on transactional ids with the prefix `embergrid_`, or set `delivery = \"at_least_once\"`"
+                "grant the user Describe and Write on transactional ids with the prefix `embergrid_`, or set \
+                 `delivery = \"at_least_once\"`"
             }
             Code::MessageSizeTooLarge => {
                 "set `message.max.bytes` in the connection's `options` to the topic's `max.message.bytes`"
             }
             _ if self.is_unreachable() => {
-                "check that the brokers run, the hosts and ports in `brokers`, and that `tls` and `sasl` match the listener on that port"
+                "check that the brokers run, the hosts and ports in `brokers`, and that `tls` and `sasl` \
+                 match the listener on that port"
             }
             _ => return None,
         })
     }
 }
 
-/// The error of a client that could not be created. librdkafka's own text would quote the value of a secret
-/// setting.
+/// The error of a client that could not be created. librdkafka's reason for refusing a setting may quote its
+/// value, so it is shown only for the user's `options`, which hold no secrets.
 pub(super) fn bad_settings(error: KafkaError) -> Error {
     match error {
         KafkaError::ClientConfig(_, reason, name, _) if ALLOWED_OPTIONS.contains(&name.as_str()) => {

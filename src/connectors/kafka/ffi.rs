@@ -1,5 +1,5 @@
-//! The calls of librdkafka that the crate `rdkafka` does not wrap, or only for a client that cannot log in
-//! with OAUTHBEARER.
+//! Safe wrappers for the calls of librdkafka that the crate `rdkafka` lacks, or offers only in an unusable
+//! form: for example, only on a client that cannot log in with OAUTHBEARER.
 
 #![allow(unsafe_code)]
 
@@ -29,14 +29,16 @@ pub(super) struct Topic {
     pub(super) partitions: usize,
 }
 
-/// An object of librdkafka, with its destructor.
+/// An owned pointer to an object of librdkafka, with the destructor that is called on drop.
 struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
 
 impl<T> Owned<T> {
+    /// Takes ownership of an object. Returns `None` if it is null.
+    ///
     /// # Safety
     /// `object` is null, or the caller owns it and `destroy` is its destructor.
     unsafe fn new(object: *mut T, destroy: unsafe extern "C" fn(*mut T)) -> Option<Self> {
-        (!object.is_null()).then(|| Owned(object, destroy))
+        if object.is_null() { None } else { Some(Owned(object, destroy)) }
     }
 }
 
@@ -51,6 +53,8 @@ fn c_string(text: &str) -> Result<CString> {
     CString::new(text).map_err(|_| Code::InvalidTopic.into())
 }
 
+/// Turns an error code and its optional text into a `Result`.
+///
 /// # Safety
 /// `reason` is null or a C string.
 unsafe fn check(code: sys::rd_kafka_resp_err_t, reason: *const c_char) -> Result<()> {
@@ -64,7 +68,7 @@ unsafe fn check(code: sys::rd_kafka_resp_err_t, reason: *const c_char) -> Result
     }
 }
 
-/// The array that an accessor returns.
+/// Calls an accessor that returns an array of pointers, and makes a slice of it.
 ///
 /// # Safety
 /// `get` returns null, or an array that lives for `'a` and whose length it stores in its argument.
@@ -82,6 +86,7 @@ fn request(
 ) -> Result<Owned<sys::rd_kafka_event_t>> {
     let native = client.client().native_ptr();
     let mut reason = [0; 128];
+
     // SAFETY: the client is alive, each new object is paired with its destructor, and `reason` has the stated
     // length.
     unsafe {
@@ -96,6 +101,7 @@ fn request(
             reason.len(),
         );
         check(set, reason.as_ptr())?;
+
         send(native, options.0, queue.0);
         let event =
             Owned::new(sys::rd_kafka_queue_poll(queue.0, 2 * TIMEOUT_MS), sys::rd_kafka_event_destroy)
@@ -105,7 +111,7 @@ fn request(
     }
 }
 
-/// Describes a topic; none if it does not exist.
+/// Describes a topic. Returns `None` if it does not exist.
 pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> Result<Option<Topic>> {
     let name = c_string(topic)?;
     // SAFETY: librdkafka copies its arguments. The result and its parts belong to `event`, which outlives
@@ -116,10 +122,10 @@ pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> R
         let event = request(client, |native, options, queue| {
             sys::rd_kafka_DescribeTopics(native, names.0, options, queue)
         })?;
+
         let result = sys::rd_kafka_event_DescribeTopics_result(event.0);
-        let found = *array(|len| sys::rd_kafka_DescribeTopics_result_topics(result, len))
-            .first()
-            .ok_or(Code::BadMessage)?;
+        let topics = array(|len| sys::rd_kafka_DescribeTopics_result_topics(result, len));
+        let found = *topics.first().ok_or(Code::BadMessage)?;
         let error = sys::rd_kafka_TopicDescription_error(found);
         if !error.is_null() {
             match check(sys::rd_kafka_error_code(error), sys::rd_kafka_error_string(error)) {
@@ -127,6 +133,7 @@ pub(super) fn describe_topic(client: &BaseConsumer<Callbacks>, topic: &str) -> R
                 other => other?,
             }
         }
+
         let id = sys::rd_kafka_TopicDescription_topic_id(found);
         let high = sys::rd_kafka_Uuid_most_significant_bits(id);
         let low = sys::rd_kafka_Uuid_least_significant_bits(id);
@@ -154,6 +161,7 @@ pub(super) fn create_compacted_topic(
         for (name, value) in [(c"cleanup.policy", c"compact"), (c"segment.bytes", c"67108864")] {
             check(sys::rd_kafka_NewTopic_set_config(new.0, name.as_ptr(), value.as_ptr()), ptr::null())?;
         }
+
         let event = request(client, |native, options, queue| {
             // This cannot fail: options of any operation take both 0 and 1.
             sys::rd_kafka_AdminOptions_set_validate_only(
@@ -164,10 +172,10 @@ pub(super) fn create_compacted_topic(
             );
             sys::rd_kafka_CreateTopics(native, [new.0].as_mut_ptr(), 1, options, queue);
         })?;
+
         let result = sys::rd_kafka_event_CreateTopics_result(event.0);
-        let created = *array(|len| sys::rd_kafka_CreateTopics_result_topics(result, len))
-            .first()
-            .ok_or(Code::BadMessage)?;
+        let topics = array(|len| sys::rd_kafka_CreateTopics_result_topics(result, len));
+        let created = *topics.first().ok_or(Code::BadMessage)?;
         match check(
             sys::rd_kafka_topic_result_error(created),
             sys::rd_kafka_topic_result_error_string(created),
@@ -178,7 +186,8 @@ pub(super) fn create_compacted_topic(
     }
 }
 
-/// A setting of a topic; none if the broker does not tell, as to a user without DescribeConfigs.
+/// Reads a setting of a topic. Returns `None` if the broker does not reveal it, as happens to a user without
+/// the permission DescribeConfigs.
 pub(super) fn topic_setting(
     client: &BaseConsumer<Callbacks>,
     topic: &str,
@@ -196,6 +205,7 @@ pub(super) fn topic_setting(
         let event = request(client, |native, options, queue| {
             sys::rd_kafka_DescribeConfigs(native, [resource.0].as_mut_ptr(), 1, options, queue);
         })?;
+
         let result = sys::rd_kafka_event_DescribeConfigs_result(event.0);
         let value = array(|len| sys::rd_kafka_DescribeConfigs_result_resources(result, len))
             .iter()
@@ -207,8 +217,8 @@ pub(super) fn topic_setting(
     }
 }
 
-/// The consumer's next offset in one partition; none before it has polled anything. It does not block, unlike
-/// the crate's call.
+/// The consumer's next offset in one partition, or `None` before it has polled anything. Unlike the call in
+/// `rdkafka`, this does not block.
 pub(super) fn position(client: &BaseConsumer<Callbacks>, topic: &str, partition: i32) -> Option<u64> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition(topic, partition);
@@ -240,18 +250,21 @@ pub(super) fn for_each_header(message: &BorrowedMessage<'_>, mut visit: impl FnM
     let mut name = ptr::null();
     let mut value = ptr::null();
     let mut len = 0;
+
     // SAFETY: the headers, their names and their values belong to the message, and each is used only after
     // its call has succeeded.
     unsafe {
         if Code::from(sys::rd_kafka_message_headers(message.ptr(), &raw mut headers)) != Code::NoError {
             return;
         }
-        for at in 0.. {
-            let code = sys::rd_kafka_header_get_all(headers, at, &raw mut name, &raw mut value, &raw mut len);
+        for index in 0.. {
+            let code =
+                sys::rd_kafka_header_get_all(headers, index, &raw mut name, &raw mut value, &raw mut len);
             if Code::from(code) != Code::NoError {
                 return;
             }
-            let value = (!value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), len));
+            let value =
+                if value.is_null() { None } else { Some(slice::from_raw_parts(value.cast::<u8>(), len)) };
             visit(CStr::from_ptr(name).to_bytes(), value);
         }
     }

@@ -1,4 +1,10 @@
-//! The Kafka record of a change.
+//! Encodes a change of a map's row as the record that a Kafka sink writes.
+//!
+//! The value is a JSON object of the row's key and columns; a removal has none, and so is a tombstone. By
+//! default the record's key is the row's affinity (such as the card of a payment), which keeps the rows of
+//! one entity in one partition of the topic. A sink that writes tombstones needs keys that identify rows
+//! instead, and the user may also choose the key's columns. Headers tell the operation, its position and its
+//! cause.
 
 use std::sync::Arc;
 
@@ -19,8 +25,8 @@ const OVERHEAD_BYTES: usize = 200;
 /// Encodes changes into buffers that it reuses.
 pub(super) struct Encoder {
     map: Arc<MapView>,
-    /// The parts of the record's key: each `"NAME":`, and the index of its column unless it is the row's key.
-    /// Without parts, the record's key is the affinity or else the row's key.
+    /// The parts of the record's key. Each has its JSON label `"NAME":` and the index of its column, or
+    /// `None` for the row's key. Without parts, the record's key is the affinity or else the row's key.
     key_parts: Vec<(String, Option<usize>)>,
     /// Whether the key of a record must identify its row, as tombstones need.
     is_mirror: bool,
@@ -28,6 +34,7 @@ pub(super) struct Encoder {
     opening: String,
     /// The index of each written column, and its `,"NAME":`.
     members: Vec<(usize, String)>,
+    /// The buffers that the last [`Message`] borrows.
     key: Vec<u8>,
     value: Vec<u8>,
 }
@@ -55,13 +62,17 @@ impl Encoder {
         let spec = &sink.entry.spec;
         let key_name = map.key_name.as_deref().unwrap_or("__key");
         let is_mirror = spec.removals == Removals::Delete;
-        let key = match (&spec.key, columns.clone().find(|(_, column)| column.is_affinity)) {
+
+        let affinity = columns.clone().find(|(_, column)| column.is_affinity);
+        let key = match (&spec.key, affinity) {
             (Some(key), _) => key.iter().map(String::as_str).collect(),
+            // A row is identified by its key together with its affinity.
             (None, Some((_, affinity))) if is_mirror => vec![key_name, affinity.name.as_str()],
             (None, _) => Vec::new(),
         };
         let part =
             |name: &str| (format!("{}:", quoted(name)), map.schema().and_then(|schema| schema.column(name)));
+
         Encoder {
             key_parts: key.into_iter().map(part).collect(),
             map: sink.map.clone(),
@@ -76,11 +87,14 @@ impl Encoder {
         }
     }
 
-    /// A tombstone whose key lacks the affinity may follow the record of its row's new affinity.
+    /// Tells whether different rows can share a record key in a harmful way.
+    ///
+    /// A change of a row's affinity removes one row and writes another. If the record key lacks the affinity,
+    /// both have the same key, and the tombstone of the old row may follow the record of the new one.
     pub(super) fn rivals(&self) -> Option<Rivals> {
         let affinity = self.map.map.schema()?.affinity()?;
-        (self.is_mirror && self.key_parts.iter().all(|(_, column)| *column != Some(affinity)))
-            .then_some(Rivals::Moved)
+        let key_lacks_affinity = self.key_parts.iter().all(|(_, column)| *column != Some(affinity));
+        (self.is_mirror && key_lacks_affinity).then_some(Rivals::Moved)
     }
 
     pub(super) fn encode(&mut self, change: &Change) -> Result<Message<'_>> {
@@ -90,6 +104,7 @@ impl Encoder {
         if has_value {
             self.write_value(key.payload(), change.row.value())?;
         }
+
         let mut headers =
             OwnedHeaders::new_with_capacity(2).insert(Header { key: "op", value: Some(change.op.name()) });
         if let Some(position) = change.shown_position() {
@@ -101,24 +116,29 @@ impl Encoder {
         Ok(Message { key: &self.key, value: has_value.then_some(&self.value[..]), headers })
     }
 
-    /// One part is written as text, and several as a JSON object.
+    /// Writes the record's key into its buffer: a single part as text, and several parts as a JSON object.
     fn write_key(&mut self, key: &Key, packed: &[u8]) -> Result<()> {
         let value = |column: Option<usize>| -> Result<Scalar<'_>> {
-            Ok(match (self.map.map.schema().zip(column), key.payload()) {
-                (Some((schema, index)), _) => RowRef::trusted(schema, packed)?.value(index),
-                (None, KeyRef::I64(number)) => Scalar::I64(number),
-                (None, KeyRef::Str(text)) => Scalar::Str(text),
-                (None, KeyRef::Bytes(bytes)) => Scalar::Bytes(bytes),
+            if let Some(schema) = self.map.map.schema()
+                && let Some(index) = column
+            {
+                return Ok(RowRef::trusted(schema, packed)?.value(index));
+            }
+            Ok(match key.payload() {
+                KeyRef::I64(number) => Scalar::I64(number),
+                KeyRef::Str(text) => Scalar::Str(text),
+                KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
             })
         };
+
         self.key.clear();
         match (&self.key_parts[..], key.affinity()) {
             ([], Some(affinity)) if !self.is_mirror => self.key.extend_from_slice(affinity),
             ([], _) => append_text(&mut self.key, value(None)?)?,
             ([(_, column)], _) => append_text(&mut self.key, value(*column)?)?,
             (parts, _) => {
-                for (at, (name, column)) in parts.iter().enumerate() {
-                    self.key.push(if at == 0 { b'{' } else { b',' });
+                for (index, (name, column)) in parts.iter().enumerate() {
+                    self.key.push(if index == 0 { b'{' } else { b',' });
                     self.key.extend_from_slice(name.as_bytes());
                     append(&mut self.key, &value(*column)?)?;
                 }
@@ -128,10 +148,12 @@ impl Encoder {
         Ok(())
     }
 
+    /// Writes the record's value into its buffer. A map without columns has its bytes in the member `value`.
     fn write_value(&mut self, key: KeyRef<'_>, packed: &[u8]) -> Result<()> {
         self.value.clear();
         self.value.extend_from_slice(self.opening.as_bytes());
         append(&mut self.value, &key)?;
+
         if let Some(schema) = self.map.map.schema() {
             let row = RowRef::trusted(schema, packed)?;
             for (index, name) in &self.members {
@@ -147,7 +169,8 @@ impl Encoder {
     }
 }
 
-/// Null is empty, since a compacted topic refuses a record without a key.
+/// Appends a value as text without JSON's quotes. Null becomes an empty key rather than none, since a
+/// compacted topic refuses a record without a key.
 fn append_text(text: &mut Vec<u8>, value: Scalar<'_>) -> Result<()> {
     match value {
         Scalar::Null => {}

@@ -2,11 +2,12 @@
 //!
 //! # Source
 //!
-//! Each partition of the topic is a split, and each node reads its splits with one consumer. A source that
-//! merges them by event time has all on one node, with a [queue](queues) for each. Records of committed
-//! transactions are applied exactly once, in the order of their partition. Partitions that are added later
-//! are found within 10 s, and read from their start. The consumer never joins a group; it commits offsets to
-//! `embergrid_CLUSTER_ID` for lag monitors only.
+//! Each partition of the topic is a split (an ordered sequence of records with its own offset), and each node
+//! reads its splits with one consumer. A source that merges the splits by event time reads all of them on one
+//! node, with a [queue](queues) for each. Records of committed transactions are applied exactly once, in the
+//! order of their partition. Partitions that are added later are found within 10 s, and read from their
+//! start. The consumer never joins a group; it commits offsets to `embergrid_CLUSTER_ID` for lag monitors
+//! only.
 //!
 //! - While the brokers or the schema registry are unreachable, the source is `retrying`.
 //! - If its next offset is out of range, or the topic was deleted or re-created, it fails. `resume --skip`

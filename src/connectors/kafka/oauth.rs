@@ -1,4 +1,5 @@
-//! Tokens for SASL OAUTHBEARER, by the OAuth 2 client credentials grant (RFC 6749, section 4.4).
+//! Fetches the tokens with which a Kafka client logs in by SASL OAUTHBEARER. It uses the OAuth 2 client
+//! credentials grant (RFC 6749, section 4.4).
 
 use std::sync::{Arc, mpsc};
 
@@ -26,21 +27,23 @@ pub(super) struct TokenSource {
 impl TokenSource {
     /// None unless the connection uses OAUTHBEARER.
     pub(super) fn new(options: &Options, connection: &KafkaConnection) -> Result<Option<Self>> {
-        let Some(sasl) = connection.sasl.as_ref().filter(|sasl| sasl.mechanism == SaslMechanism::OauthBearer)
-        else {
+        let Some(sasl) = &connection.sasl else { return Ok(None) };
+        if sasl.mechanism != SaslMechanism::OauthBearer {
             return Ok(None);
-        };
+        }
+
         let url =
             sasl.token_url.clone().ok_or_else(|| Error::invalid("OAUTHBEARER needs `sasl.token_url`"))?;
         let id = escape(&sasl.user);
         let secret = escape(&options.secret(&sasl.password)?);
-        let scope =
-            sasl.scope.as_deref().map(|scope| format!("&scope={}", escape(scope))).unwrap_or_default();
+        let scope = match &sasl.scope {
+            Some(scope) => format!("&scope={}", escape(scope)),
+            None => String::new(),
+        };
+        let ca = options.optional_secret(connection.ca.as_ref())?;
+
         Ok(Some(TokenSource {
-            http: Http::new(
-                options.optional_secret(connection.ca.as_ref())?.as_deref(),
-                Some((&id, &secret)),
-            )?,
+            http: Http::new(ca.as_deref(), Some((&id, &secret)))?,
             url,
             form: format!("grant_type=client_credentials{scope}"),
             client_id: sasl.user.clone(),
@@ -48,9 +51,10 @@ impl TokenSource {
         }))
     }
 
-    /// Fetches a token, for the thread of a client.
+    /// Fetches a token, and blocks until it has come. librdkafka calls this on the thread that polls its
+    /// client.
     pub(super) fn fetch_blocking(self: &Arc<Self>) -> Result<OAuthToken> {
-        // `block_on` would panic while the runtime shuts down.
+        // The request is spawned, because `block_on` would panic while the runtime shuts down.
         let (sender, receiver) = mpsc::channel();
         let source = self.clone();
         self.runtime.spawn(async move { drop(sender.send(source.fetch().await)) });
@@ -60,14 +64,20 @@ impl TokenSource {
     async fn fetch(&self) -> Result<OAuthToken> {
         let answer = self.http.request(&self.url, Some(self.form.clone())).await;
         let (status, body) = answer.map_err(|error| error.within("failed to reach `sasl.token_url`"))?;
-        let token = body["access_token"].as_str().filter(|_| status.is_success()).ok_or_else(|| {
-            Error::invalid(format!(
-                "expected an access token from `sasl.token_url`, got the status {status} without one"
-            ))
-        })?;
+        let token = match body["access_token"].as_str() {
+            Some(token) if status.is_success() => token,
+            _ => {
+                return Err(Error::invalid(format!(
+                    "expected an access token from `sasl.token_url`, got the status {status} without one"
+                )));
+            }
+        };
+
+        // The lifetime is accepted as a number or as a string.
         let lifetime = &body["expires_in"];
         let lifetime_s =
             lifetime.as_u64().or_else(|| lifetime.as_str()?.parse().ok()).unwrap_or(DEFAULT_LIFETIME_S);
+
         // librdkafka compares the expiry with the system's clock, not with cluster time.
         let now = Clock::start().now().wall;
         Ok(OAuthToken {

@@ -1,19 +1,22 @@
-//! The progress of a source in one partition, from which its lag follows.
+//! Tracks the age of the oldest uncommitted record of a Kafka partition, which a source reports as its lag.
 
 use std::collections::VecDeque;
 
 use embergrid_types::Timestamp;
 
-/// The batches that may not be committed: the offset after each, and the time of its first record.
+/// The received batches that may not be committed yet, oldest first. Each has the offset after its last
+/// record, and the time of its first.
 #[derive(Default)]
 pub(super) struct Progress(VecDeque<(u64, Timestamp)>);
 
 impl Progress {
+    /// Adds a batch that ends before the offset `end`, and whose first record has the time `first`.
     pub(super) fn received(&mut self, end: u64, first: Timestamp) {
         self.0.push_back((end, first));
     }
 
-    /// The time of the oldest batch with records from the offset `committed` on.
+    /// Forgets the batches that lie wholly before the offset `committed`, and returns the time of the oldest
+    /// one left.
     pub(super) fn oldest(&mut self, committed: u64) -> Option<Timestamp> {
         while self.0.pop_front_if(|(end, _)| *end <= committed).is_some() {}
         self.0.front().map(|(_, time)| *time)

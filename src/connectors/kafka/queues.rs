@@ -1,4 +1,5 @@
-//! A prefetch queue for each partition of a consumer, so that a merge reads each at its own pace.
+//! A prefetch queue for each partition of a consumer. A source that merges the partitions by event time needs
+//! them in order to read each partition at its own pace.
 //!
 //! librdkafka stops fetching a partition while its queue is full. Pausing it instead would discard the
 //! prefetched records.
@@ -16,8 +17,10 @@ use super::{
     tail::Polled,
 };
 
-/// The settings of a consumer with a queue for each of so many partitions. They share 4 MiB, and each holds
-/// at least two chunks of the merge: a queue that one chunk drains was never full.
+/// The settings of a consumer with a queue for each of `partitions`.
+///
+/// The queues share 4 MiB, but each holds at least two of the chunks that the merge reads at a time. A queue
+/// that a single chunk drains therefore cannot have been full, and its fetches were not stopped.
 pub(super) fn settings(partitions: usize) -> Vec<(&'static str, String)> {
     let bytes = ((4 << 20) / partitions.max(1)).clamp(16 << 10, 1 << 20);
     vec![
@@ -40,8 +43,8 @@ pub(super) struct Queue<'a> {
 }
 
 impl<'a> Queue<'a> {
-    /// Separates a partition that is yet to be assigned at `start`. `filled` is notified whenever its queue
-    /// ceases to be empty.
+    /// Gives a partition its own queue. The caller then assigns the partition at the offset `start`. `filled`
+    /// is notified whenever the queue ceases to be empty.
     pub(super) fn new(reader: &'a Reader, partition: i32, start: u64, filled: Arc<Notify>) -> Result<Self> {
         let mut native = reader.split_queue(partition)?;
         native.set_nonempty_callback(move || filled.notify_one());
@@ -53,18 +56,21 @@ impl<'a> Queue<'a> {
         self.position
     }
 
-    /// Takes about so many bytes of prefetched records, and the failure that follows them. It does not block.
-    pub(super) fn poll(&mut self, most_bytes: usize) -> (Vec<Record>, Polled, Option<Failure>) {
+    /// Takes prefetched records until they have `max_bytes`, without blocking. Returns them, the state of the
+    /// partition after them, and the failure that has followed them, if any.
+    pub(super) fn poll(&mut self, max_bytes: usize) -> (Vec<Record>, Polled, Option<Failure>) {
         let mut records = Vec::new();
         let mut polled = Polled::default();
         let mut failure = None;
         let mut bytes = 0;
-        while bytes < most_bytes && failure.is_none() && !polled.is_drained {
+        while bytes < max_bytes && failure.is_none() && !polled.is_drained {
             match self.native.poll(Duration::ZERO) {
                 Some(Ok(message)) => {
                     let record = Record::copy(&message);
-                    (bytes, self.position) = (bytes + record.size(), record.offset + 1);
-                    (polled.has_records, polled.has_eof) = (true, false);
+                    bytes += record.size();
+                    self.position = record.offset + 1;
+                    polled.has_records = true;
+                    polled.has_eof = false;
                     records.push(record);
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => polled.has_eof = true,
@@ -72,6 +78,9 @@ impl<'a> Queue<'a> {
                 None => polled.is_drained = true,
             }
         }
+
+        // Transaction markers and aborted records take up offsets, but are not delivered. Only the consumer's
+        // own position shows that it has passed them.
         let high_watermark = self.reader.high_watermark(self.partition);
         if high_watermark > Some(self.position) {
             self.position = self.position.max(self.reader.position(self.partition).unwrap_or(0));

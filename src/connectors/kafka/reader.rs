@@ -1,4 +1,8 @@
-//! A `read_committed` consumer with assigned partitions, whose thread passes on batches of records.
+//! A `read_committed` consumer that reads assigned partitions of one topic from given offsets.
+//!
+//! The client's thread polls librdkafka, copies the records into a [`Batch`], and sends that to the async
+//! side over a bounded channel, which provides back-pressure. The consumer takes no part in a group's
+//! rebalancing, and never resumes from a group's offsets: its caller decides what to read.
 
 use std::time::Duration;
 
@@ -22,7 +26,7 @@ use crate::decode::Headers;
 
 /// The size at which a batch is full. Three exist at a time: one is filled, one queued, one decoded.
 const BATCH_BYTES: usize = 256 << 10;
-/// A busy consumer looks up its positions after so many batches; an idle one after each poll.
+/// A busy consumer looks up its positions once in this many batches. An idle one does so after each poll.
 const POSITIONS_EVERY: u32 = 64;
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -65,6 +69,7 @@ impl Record {
         }
     }
 
+    /// The memory that the record takes, in bytes.
     pub(super) fn size(&self) -> usize {
         let parts = [self.key.as_deref(), self.value.as_deref(), Some(&self.headers.0[..])];
         size_of::<Self>() + parts.iter().flatten().map(|part| part.len()).sum::<usize>()
@@ -109,7 +114,7 @@ impl Reader {
         Ok((reader, batches))
     }
 
-    /// A consumer without partitions, with settings that override the usual ones.
+    /// Creates a consumer that has no partitions assigned yet. `overrides` take precedence over [`SETTINGS`].
     pub(super) fn new(
         endpoint: &Endpoint,
         group: &str,
@@ -118,6 +123,7 @@ impl Reader {
     ) -> Result<(Self, Batches)> {
         let (sender, receiver) = mpsc::channel(1);
         let mut poller = Poller { sender, positions: Vec::new(), batches: 0 };
+
         let mut settings = [SETTINGS, &[("group.id", group)]].concat();
         settings.extend(overrides.iter().map(|(name, value)| (*name, value.as_str())));
         let client = endpoint.client(&settings, move |consumer| poller.poll(consumer), |_| {})?;
@@ -152,7 +158,7 @@ impl Reader {
         ffi::cached_high_watermark(&self.client.native, &self.topic, partition)
     }
 
-    /// Commits offsets to the group, without waiting. Only lag monitors read them.
+    /// Commits offsets to the consumer group, without waiting. Only external lag monitors read them.
     pub(super) fn publish(&self, offsets: &[(i32, u64)]) {
         let sent =
             list(&self.topic, offsets).and_then(|list| self.client.native.commit(&list, CommitMode::Async));
@@ -170,15 +176,17 @@ fn list(topic: &str, offsets: &[(i32, u64)]) -> KafkaResult<TopicPartitionList> 
     Ok(list)
 }
 
+/// The state of the consumer's thread, which collects records into batches.
 struct Poller {
     sender: mpsc::Sender<Batch>,
     /// The positions that were last passed on.
     positions: Vec<(i32, u64)>,
+    /// The number of polls so far, for [`POSITIONS_EVERY`].
     batches: u32,
 }
 
 impl Poller {
-    /// Waits for one record, and takes those that have come with it.
+    /// Waits for one record, takes those that are ready after it, and sends them on as a batch.
     fn poll(&mut self, consumer: &BaseConsumer<Callbacks>) {
         let mut batch = Batch::default();
         let mut bytes = 0;
@@ -193,27 +201,37 @@ impl Poller {
                     bytes += record.size();
                     batch.records.push(record);
                 }
-                // Reading needs no access to the group.
                 Err(error) => {
-                    batch.failure = Some(Failure::from(error))
-                        .filter(|failure| failure.code != Code::GroupAuthorizationFailed)
+                    // A user who may not access the consumer group can still read, since only `publish` needs
+                    // it.
+                    let failure = Failure::from(error);
+                    if failure.code != Code::GroupAuthorizationFailed {
+                        batch.failure = Some(failure);
+                    }
                 }
             }
         }
+
         self.batches = self.batches.wrapping_add(1);
         if batch.records.is_empty() || self.batches.is_multiple_of(POSITIONS_EVERY) {
             batch.positions = self.changed_positions(consumer);
         }
+
         if !batch.records.is_empty() || !batch.positions.is_empty() || batch.failure.is_some() {
             // This fails only while the reader is being dropped.
             drop(self.sender.blocking_send(batch));
         }
     }
 
+    /// The consumer's next offset in each partition. Empty if none has changed since the last call.
     fn changed_positions(&mut self, consumer: &BaseConsumer<Callbacks>) -> Vec<(i32, u64)> {
         let Ok(list) = consumer.position() else { return Vec::new() };
-        let positions: Vec<_> =
-            list.elements().iter().filter_map(|at| Some((at.partition(), absolute(at.offset())?))).collect();
+        let positions: Vec<_> = list
+            .elements()
+            .iter()
+            .filter_map(|element| Some((element.partition(), absolute(element.offset())?)))
+            .collect();
+
         if positions == self.positions {
             return Vec::new();
         }

@@ -1,4 +1,8 @@
-//! From Kafka records to the items of a source.
+//! Decodes Kafka records into the items of a source: writes to its map, or errors that become dead letters.
+//!
+//! The formats themselves are handled by [`Decoder`], which all sources share. This module adds the parts
+//! that are special to Kafka: keys with an encoding of their own, Avro schemas from a registry, and
+//! tombstones (records without a value), which may or may not stand for deletes.
 
 use std::{
     collections::HashMap,
@@ -43,21 +47,23 @@ pub(super) struct RecordDecoder {
     reads_keys: bool,
     /// The registry of the values, if they are Avro.
     registry: Option<Registry>,
-    /// The subject whose defaults complete old values. An update has none: it sets only the fields that its
-    /// record has.
+    /// The registry's subject whose later schemas supply defaults for the fields that old values lack. It is
+    /// `None` for a source that updates rows, since an update sets only the fields that its record has.
     subject: Option<String>,
     tombstones: TombstoneRule,
-    /// None unless tombstones change rows whose keys come from the values.
+    /// Guards against tombstones that would hit the wrong row. Present only if tombstones change rows, and
+    /// the keys of rows come from the values.
     pub(super) key_check: Option<KeyCheck>,
     watch: Arc<FieldWatch>,
 }
 
-/// The tombstones that are deletes.
+/// Decides which tombstones are deletes.
 enum TombstoneRule {
     Never,
     Always,
-    /// All but those that follow the delete of their key, as Debezium's do until the topic is compacted. For
-    /// each partition whose last record has left no row, it has the hash of that record's key.
+    /// All except a tombstone that directly follows the delete of its key. Debezium sends such a pair for
+    /// each delete, but compaction may leave only the tombstone. For each partition whose last record has
+    /// written no row, the map has the hash of that record's key.
     UnlessDeleted(HashMap<i32, u128>),
 }
 
@@ -65,18 +71,24 @@ impl RecordDecoder {
     pub(super) fn new(source: &SourceDefinition, connection: &KafkaConnection) -> Result<Self> {
         let spec = &source.entry.spec;
         let decoder = Decoder::new(source)?;
+
         let registry = match spec.encoding {
-            Some(Encoding::Avro) => Some(Registry::new(&source.options, connection)?.ok_or_else(|| {
-                Error::invalid("Avro records need a schema registry")
-                    .hint("set `schema_registry` in the connection")
-            })?),
+            Some(Encoding::Avro) => {
+                let Some(registry) = Registry::new(&source.options, connection)? else {
+                    return Err(Error::invalid("Avro records need a schema registry")
+                        .hint("set `schema_registry` in the connection"));
+                };
+                Some(registry)
+            }
             _ => None,
         };
+
         let tombstones = match (spec.envelope, spec.tombstones) {
             (Some(_), _) => TombstoneRule::UnlessDeleted(HashMap::new()),
             (None, Tombstones::Remove) => TombstoneRule::Always,
             (None, Tombstones::Ignore) => TombstoneRule::Never,
         };
+
         let mapping = decoder.mapping();
         let checks_keys =
             spec.has_deletes() && mapping.deletes != DeleteEffect::Ignored && mapping.is_key_a_field();
@@ -93,8 +105,8 @@ impl RecordDecoder {
         })
     }
 
-    /// Decodes records of the split with this identity, each into up to two items. They take its key, headers
-    /// and value. It fails only if the schema registry does.
+    /// Decodes records of the topic partition whose identity is `split`. The key, headers and value of each
+    /// record are moved into its items. This fails only if the schema registry does.
     pub(super) async fn decode(&mut self, split: &Arc<str>, records: &mut [Record]) -> Result<Vec<Item>> {
         let mut items = Vec::with_capacity(records.len());
         for record in records {
@@ -103,6 +115,9 @@ impl RecordDecoder {
             }
             let writes = self.writes(split, record).await?;
             self.tombstones.note(record, &writes);
+
+            // A record may yield both a removal and a write. The removal then gets the offset `within`, from
+            // which a reader would read the record again.
             let within = Offset { major: record.offset, minor: 1 };
             let context = Context::Kafka {
                 split: split.clone(),
@@ -118,13 +133,14 @@ impl RecordDecoder {
         Ok(items)
     }
 
-    /// As [`Decoder::make_readable`], also for Avro.
+    /// Replaces a binary payload with its JSON, for a dry run. It extends [`Decoder::make_readable`] to Avro.
     pub(super) async fn make_readable(&mut self, item: &mut Item) -> Result<()> {
         let Context::Kafka { headers, is_tombstone: false, .. } = &item.context else { return Ok(()) };
         let Some(registry) = &mut self.registry else {
             self.decoder.make_readable(item);
             return Ok(());
         };
+
         let tree = registry.decode(headers.last(SCHEMA_HEADER).flatten(), &item.payload, None).await?;
         if let Ok(json) = tree.and_then(|tree| tree.to_json()) {
             item.payload = json.to_string().into();
@@ -132,9 +148,13 @@ impl RecordDecoder {
         Ok(())
     }
 
+    /// Decodes one record into its writes. A bad record is an error within the result; `Err` is the
+    /// registry's.
     async fn writes(&mut self, split: &str, record: &Record) -> Result<Writes> {
         let value = record.value.as_deref();
         let header = record.headers.last(SCHEMA_HEADER).flatten();
+
+        // The key is decoded only if something needs it: the source's columns, the key check, or a tombstone.
         let checks_key = value.is_some() && self.key_check.as_mut().is_some_and(KeyCheck::samples_next);
         let key = if self.reads_keys || checks_key || value.is_none() {
             self.keys.decode(record).await?
@@ -147,6 +167,7 @@ impl RecordDecoder {
             }
             _ => None,
         };
+
         let id = format_args!("{split}/{}", record.offset);
         let metadata = Metadata {
             key: record.key.as_deref(),
@@ -156,10 +177,14 @@ impl RecordDecoder {
             topic: &self.topic,
             id: Some(&id),
         };
+
         let decoder = &mut self.decoder;
         let writes = match (avro, value) {
+            // Debezium reports a change of the primary key as a delete and an insert. If both concern the
+            // same row of the map, the delete could remove the new row, and is skipped.
             _ if decoder.is_void_delete(&metadata) => Writes { removal: None, write: None },
             (Some(tree), _) => decoder.tree_writes(&metadata, tree),
+            // For Protobuf, the schema id in a header is followed by the indexes of the message's type.
             (None, Some(value)) => match header.and_then(SchemaId::parse) {
                 Some((_, indexes)) if let Err(error) = decoder.check_message_indexes(indexes) => {
                     decoder.mapping().undecodable(&metadata, error)
@@ -168,14 +193,20 @@ impl RecordDecoder {
             },
             (None, None) => decoder.mapping().change(&metadata, Change::Delete(Old::Unknown)),
         };
-        let Some(check) = self.key_check.as_mut().filter(|_| checks_key || value.is_none()) else {
+
+        if value.is_some() && !checks_key {
             return Ok(writes);
-        };
+        }
+        let Some(check) = &mut self.key_check else { return Ok(writes) };
+
+        // Compare the row that the value writes with the one that a tombstone of the same key would remove.
         if let Some(Ok(Some(written))) = &writes.write
             && let Ok(Some(removal)) = decoder.tombstone(&metadata)
         {
             check.note(written.key == removal.key);
         }
+
+        // After a mismatch, the status warns, and tombstones become dead letters.
         if let Err(error) = check.admit_tombstone() {
             self.watch.has_key_mismatch.store(true, Ordering::Relaxed);
             if value.is_none() && writes.removal.is_some() {
@@ -186,6 +217,7 @@ impl RecordDecoder {
     }
 }
 
+/// Creates the decoder with which a retry decodes the dead letters of a Kafka source.
 pub(crate) fn retry_decoder<'a>(
     source: &'a SourceDefinition,
     connection: &KafkaConnection,
@@ -210,17 +242,19 @@ impl RetryDecoder for RecordDecoder {
 }
 
 impl TombstoneRule {
+    /// Whether a tombstone stands for a delete.
     fn removes(&self, tombstone: &Record) -> bool {
         match self {
             Self::Never => false,
             Self::Always => true,
-            Self::UnlessDeleted(deleted) => tombstone
-                .key
-                .as_deref()
-                .is_some_and(|key| deleted.get(&tombstone.partition) != Some(&xxh3_128(key))),
+            Self::UnlessDeleted(deleted) => {
+                let Some(key) = tombstone.key.as_deref() else { return false };
+                deleted.get(&tombstone.partition) != Some(&xxh3_128(key))
+            }
         }
     }
 
+    /// Remembers the key of a partition's latest record if that has written no row, and otherwise forgets it.
     fn note(&mut self, record: &Record, writes: &Writes) {
         let Self::UnlessDeleted(deleted) = self else { return };
         match (&record.key, &writes.write) {

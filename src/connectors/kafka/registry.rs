@@ -1,4 +1,12 @@
 //! A caching client of a schema registry with Confluent's API.
+//!
+//! An Avro record in Kafka carries only the id of its writer's schema. This module fetches that schema and
+//! those it refers to, adds the fields of the later versions in its *subject* (the registry's history of a
+//! topic's schemas), and decodes the record.
+//!
+//! Two kinds of errors are kept apart, often as a nested `Result`. An error of the record, such as an unknown
+//! schema id, makes it a dead letter. An error of the registry, such as an outage, must not: the source
+//! retries.
 
 use std::{collections::HashMap, fmt};
 
@@ -14,7 +22,7 @@ use crate::{
     decode::{check_size, tree::Datum},
 };
 
-/// The cache is cleared when it has so many schemas.
+/// The cache is cleared when it has this many schemas.
 const MAX_CACHED: usize = 256;
 /// The most schemas that one may refer to, directly or not.
 const MAX_REFERENCES: usize = 64;
@@ -29,7 +37,8 @@ pub(super) enum SchemaId {
 }
 
 impl SchemaId {
-    /// The id from its header or else from the prefix of the value or key, and the Avro data.
+    /// Returns the schema id and the Avro data of a value or key. The id is in `header` if there is one, and
+    /// otherwise in a prefix of the data.
     fn split<'a>(header: Option<&[u8]>, value: &'a [u8]) -> Result<(Self, &'a [u8])> {
         let found = match header {
             Some(header) => Self::parse(header).map(|(id, _)| (id, value)),
@@ -42,7 +51,8 @@ impl SchemaId {
         })
     }
 
-    /// The id at the start of a header or a prefix, and the bytes after it.
+    /// Parses the id at the start of a header or a prefix, and returns it with the bytes after it. The first
+    /// byte is 0 for a number, and 1 for a GUID.
     pub(super) fn parse(bytes: &[u8]) -> Option<(Self, &[u8])> {
         match bytes.split_first()? {
             (0, rest) => {
@@ -89,6 +99,7 @@ impl Registry {
         let password = registry.password.as_ref().map(|secret| options.secret(secret)).transpose()?;
         let login = registry.user.as_deref().map(|user| (user, password.as_deref().unwrap_or_default()));
         let http = Http::new(options.optional_secret(connection.ca.as_ref())?.as_deref(), login)?;
+
         Ok(Some(Registry {
             http,
             url: registry.url.trim_end_matches('/').to_owned(),
@@ -114,6 +125,7 @@ impl Registry {
             Ok(parts) => parts,
             Err(error) => return Ok(Err(error)),
         };
+
         if !self.schemas.contains_key(&id) {
             // Boxed, since this future is made for each record, and that of a request is large.
             Box::pin(self.load(id, subject)).await?;
@@ -121,7 +133,8 @@ impl Registry {
         Ok(self.schema(id).and_then(|schema| schema.decode(body)))
     }
 
-    /// A schema that was just [loaded](Self::load). An error is the record's.
+    /// Looks up a schema in the cache, after [`load`](Self::load) has tried to fetch it. An error is the
+    /// record's.
     fn schema(&self, id: SchemaId) -> Result<&Schema> {
         let known = self
             .schemas
@@ -130,11 +143,13 @@ impl Registry {
         known.as_ref().map_err(|error| error.clone().within(format_args!("schema {id}")))
     }
 
-    /// Fetches a schema into the cache. It gains the fields that later versions of `subject` have added. An
-    /// error is the registry's.
+    /// Fetches a schema into the cache, and adds the fields of later versions of `subject` to it. If the
+    /// registry does not know the schema, nothing is cached. An error is the registry's.
     async fn load(&mut self, id: SchemaId, subject: Option<&str>) -> Result<()> {
         let Some(entry) = self.get(&id.path()).await? else { return Ok(()) };
         let Some(mut schema) = self.resolve(&entry).await? else { return Ok(()) };
+
+        // Versions are added oldest first, so that a field keeps the first default that it was given.
         if let (Ok(schema), Some(subject)) = (&mut schema, subject) {
             for later in self.versions_after(&entry, subject).await?.iter().rev() {
                 if let Some(Ok(later)) = self.resolve(later).await? {
@@ -142,6 +157,7 @@ impl Registry {
                 }
             }
         }
+
         if self.schemas.len() == MAX_CACHED {
             self.schemas.clear();
         }
@@ -160,33 +176,39 @@ impl Registry {
     /// of the subject's.
     async fn versions_after(&mut self, writer: &Value, subject: &str) -> Result<Vec<Value>> {
         let latest = self.latest_version(subject).await?.unwrap_or(0);
-        if std::mem::replace(&mut self.version, latest) != latest {
+        if self.version != latest {
+            // The cached schemas lack the fields of the new version.
+            self.version = latest;
             self.schemas.clear();
         }
+
         let mut later = Vec::new();
         for version in (1..=latest).rev().take(MAX_VERSIONS) {
-            match self.get(&version_path(subject, version)).await? {
-                Some(entry)
-                    if entry["schema"] == writer["schema"] && references(&entry) == references(writer) =>
-                {
-                    return Ok(later);
-                }
-                entry => later.extend(entry),
+            let Some(entry) = self.get(&version_path(subject, version)).await? else { continue };
+            if entry["schema"] == writer["schema"] && references(&entry) == references(writer) {
+                return Ok(later);
             }
+            later.push(entry);
         }
         Ok(Vec::new())
     }
 
-    /// Parses an entry of the registry with the schemas that it refers to; none if one of them is unknown.
+    /// Parses an entry of the registry together with the schemas that it refers to. Returns `None` if one of
+    /// those is unknown, and an inner error if the entry is not valid Avro.
     async fn resolve(&self, entry: &Value) -> Result<Option<Result<Schema>>> {
         if entry["schemaType"].as_str().is_some_and(|kind| kind != "AVRO") {
             let error = Error::invalid("it is not an Avro schema");
             return Ok(Some(Err(error.hint("check the source's `encoding` and `key_encoding`"))));
         }
+
+        // Follow the references breadth first. `texts` has the entry itself, and then the schema of each path
+        // that has been fetched.
         let text = |entry: &Value| entry["schema"].as_str().unwrap_or_default().to_owned();
         let mut paths = references(entry);
         let mut texts = vec![text(entry)];
-        while let Some(path) = paths.get(texts.len() - 1).filter(|_| texts.len() <= MAX_REFERENCES) {
+        while texts.len() <= MAX_REFERENCES
+            && let Some(path) = paths.get(texts.len() - 1)
+        {
             let Some(found) = self.get(path).await? else { return Ok(None) };
             for path in references(&found) {
                 if !paths.contains(&path) {
@@ -198,18 +220,22 @@ impl Registry {
         Ok(Some(Schema::parse(&texts)))
     }
 
-    /// None if the registry says that there is no such schema. A bare 404 is a wrong URL, which must not make
-    /// dead letters.
+    /// Fetches an entry. Returns `None` if the registry says that there is no such schema. A bare 404 may
+    /// instead mean that the URL is wrong, which must be an error, or every record would become a dead
+    /// letter.
     async fn get(&self, path: &str) -> Result<Option<Value>> {
         let hint = "check the `url`, `user` and `password` of `schema_registry`, and that the registry runs";
         let answer = self.http.request(&format!("{}/{path}", self.url), None).await;
         let (status, body) =
             answer.map_err(|error| error.within("failed to reach the schema registry").hint(hint))?;
+
         match body["error_code"].as_u64() {
+            // These are the registry's own codes for "not found".
             Some(40_400..40_500) => Ok(None),
+            // A login that may not read the subject is treated as if there were no subject.
             _ if status.as_u16() == 403 && path.ends_with("/latest") => Ok(None),
-            // A registry that has no GUIDs, or no such large ids, does not know the path. The probe tells
-            // that from a wrong URL.
+            // A registry without GUIDs, or without such large ids, does not know the path and answers with a
+            // bare 404. A ping tells that from a wrong URL.
             _ if status.as_u16() == 404 && path != SchemaId::Number(0).path() => {
                 Box::pin(self.ping()).await.map(|()| None)
             }

@@ -1,4 +1,5 @@
-//! The librdkafka settings of a connection.
+//! Translates a Kafka connection, as the user has defined it, into librdkafka's settings: the brokers, the
+//! user's `options`, TLS and SASL.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use embergrid_api::resource::connection::{KafkaConnection, SaslMechanism};
@@ -67,6 +68,7 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
         check_option(name)?;
         config.set(name, value);
     }
+
     let protocol = match (connection.sasl.is_some(), connection.tls) {
         (false, false) => "plaintext",
         (false, true) => "ssl",
@@ -74,6 +76,7 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
         (true, true) => "sasl_ssl",
     };
     config.set("security.protocol", protocol);
+
     let KafkaConnection { ca, cert, key, .. } = connection;
     for (name, secret) in [("ssl.ca.pem", ca), ("ssl.certificate.pem", cert), ("ssl.key.pem", key)] {
         if let Some(secret) = secret {
@@ -83,6 +86,7 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
     if connection.tls && ca.is_none() {
         config.set("ssl.ca.pem", system_certificates()?);
     }
+
     if let Some(sasl) = &connection.sasl {
         config.set("sasl.mechanism", mechanism_name(sasl.mechanism));
         if sasl.mechanism != SaslMechanism::OauthBearer {
@@ -92,14 +96,15 @@ pub(super) fn config(options: &Options, connection: &KafkaConnection) -> Result<
     Ok(config)
 }
 
-/// The system's trust store as PEM, as the other connectors find it. A vendored OpenSSL would look only in
-/// `/usr/local/ssl`.
+/// The system's trust store as PEM, found in the same way as by the other connectors. Left to itself,
+/// librdkafka's vendored OpenSSL would look only in `/usr/local/ssl`.
 fn system_certificates() -> Result<String> {
     let certificates = rustls_native_certs::load_native_certs().certs;
     if certificates.is_empty() {
         return Err(Error::invalid("the node's system has no CA certificates")
             .hint("install them (on Debian: `ca-certificates`), or give the connection a `ca`"));
     }
+
     let mut lines = Vec::new();
     for certificate in &certificates {
         lines.push("-----BEGIN CERTIFICATE-----".to_owned());

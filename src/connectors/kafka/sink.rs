@@ -1,4 +1,12 @@
-//! The target of a Kafka sink.
+//! Writes the changes of a map to a Kafka topic, as the [`Target`] of a sink.
+//!
+//! A sink regularly commits a *checkpoint*, the position from which it would resume. With exactly-once
+//! delivery, the records and the checkpoint are written in one Kafka transaction, the checkpoint to a topic
+//! of its own. All tasks of a sink use the same transactional id, so a new task *fences* the earlier ones:
+//! Kafka refuses their further commits.
+//!
+//! With at-least-once delivery there are no transactions. A commit only waits until all records are
+//! acknowledged, and the caller stores the checkpoint in the catalog.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -31,7 +39,7 @@ use crate::{
 
 /// The timeout of the calls that begin and end transactions.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The sink is `retrying` after so long without an acknowledgement.
+/// The sink's status becomes `retrying` after this long without an acknowledgement.
 const STALL: Duration = Duration::from_secs(3);
 /// librdkafka's default of `message.max.bytes`.
 const DEFAULT_MAX_BYTES: usize = 1_000_000;
@@ -48,19 +56,29 @@ pub(crate) async fn open_target(
     let topic = sink.entry.spec.location().to_owned();
     let admin = Admin::new(&endpoint, &topic, End::Stable)?;
     admin.require().await?;
-    let configured = endpoint.setting("message.max.bytes").and_then(|bytes| bytes.parse().ok());
-    let of_topic = admin.setting(c"max.message.bytes").await?.and_then(|bytes| bytes.parse::<usize>().ok());
-    let limits = of_topic.into_iter().chain(configured);
+
+    // A record must fit both the topic's limit and the connection's.
+    let connection_limit = endpoint.setting("message.max.bytes").and_then(|bytes| bytes.parse().ok());
+    let topic_limit =
+        admin.setting(c"max.message.bytes").await?.and_then(|bytes| bytes.parse::<usize>().ok());
+    let limits = topic_limit.into_iter().chain(connection_limit);
     let max_bytes = limits.min().unwrap_or(DEFAULT_MAX_BYTES).clamp(1, 100_000_000);
-    let checkpoints = (sink.entry.spec.delivery == Delivery::ExactlyOnce)
-        .then(|| Checkpoints::new(endpoint.clone(), sink.external_name()));
-    if let Some(checkpoints) = &checkpoints {
+
+    let checkpoints = if sink.entry.spec.delivery == Delivery::ExactlyOnce {
+        let checkpoints = Checkpoints::new(endpoint.clone(), sink.external_name());
         checkpoints.create().await?;
-    }
+        Some(checkpoints)
+    } else {
+        None
+    };
     let transactional_id = checkpoints.as_ref().map(|checkpoints| &*checkpoints.topic);
     let producer = Producer::new(&endpoint, transactional_id, max_bytes, status)?;
-    let watch =
-        JoinSet::from_iter(Compaction::of(sink).map(|compaction| compaction.watch(admin, status.clone())));
+
+    let mut watch = JoinSet::new();
+    if let Some(compaction) = Compaction::of(sink) {
+        watch.spawn(compaction.watch(admin, status.clone()));
+    }
+
     Ok(Box::new(KafkaTarget {
         producer,
         encoder: Encoder::new(sink),
@@ -79,13 +97,15 @@ struct KafkaTarget {
     max_bytes: usize,
     /// None for at-least-once delivery.
     checkpoints: Option<Checkpoints>,
+    /// The task that warns of a compacted topic. Dropping the set aborts it.
     _watch: JoinSet<()>,
 }
 
 impl Target for KafkaTarget {
     fn policy(&self) -> Policy {
         let stores_checkpoint = self.checkpoints.is_some();
-        // Without transactions, consumers see a record as soon as it is written.
+        // Consumers see the records of a transaction only when it commits, so that must happen often. Without
+        // transactions they see a record as soon as it is written.
         let max_age = Duration::from_millis(if stores_checkpoint { 50 } else { 1_000 });
         Policy {
             max_bytes: 16 << 20,
@@ -137,6 +157,7 @@ impl Target for KafkaTarget {
                     rejected.push(Rejected { error: too_large(message.size(), self.max_bytes), change });
                     continue;
                 }
+
                 let Message { key, value, headers } = message;
                 let record = BaseRecord { payload: value, ..BaseRecord::to(&self.topic) };
                 self.producer.send(record.key(key).headers(headers)).await?;
@@ -146,7 +167,8 @@ impl Target for KafkaTarget {
         .boxed()
     }
 
-    /// The producer's epoch takes the place of a comparison with the expected checkpoint.
+    /// Ignores the expected checkpoint. There is no need to compare it, since Kafka refuses the commit of a
+    /// producer that a later one has fenced.
     fn commit<'a>(
         &'a mut self,
         _: Option<&'a Checkpoint>,
@@ -156,6 +178,7 @@ impl Target for KafkaTarget {
             let Some(Checkpoints { topic, .. }) = &self.checkpoints else {
                 return Ok(self.producer.flush().await?);
             };
+
             let value = serde_json::to_vec(next)
                 .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
             self.producer
@@ -177,6 +200,7 @@ fn too_large(bytes: usize, max_bytes: usize) -> Error {
 struct Producer {
     client: Client<BaseProducer<Callbacks>>,
     status: Arc<TaskStatus>,
+    /// The number of records that were queued. Each gets one delivery report.
     sent: usize,
 }
 
@@ -187,21 +211,26 @@ impl Producer {
         max_bytes: usize,
         status: &Arc<TaskStatus>,
     ) -> Result<Self> {
-        // A checkpoint may be larger than the records that the sink's topic takes.
-        let [batch, message, queue] = [
-            max_bytes.min(DEFAULT_MAX_BYTES),
-            max_bytes.max(DEFAULT_MAX_BYTES),
-            max_bytes.max(QUEUE_BYTES).div_ceil(1024),
-        ]
-        .map(|number| number.to_string());
+        // A checkpoint may be larger than the records that the sink's topic takes, so the producer's own
+        // limit on a message is never below the default.
+        let batch_bytes = max_bytes.min(DEFAULT_MAX_BYTES).to_string();
+        let message_bytes = max_bytes.max(DEFAULT_MAX_BYTES).to_string();
+        let queue_kib = max_bytes.max(QUEUE_BYTES).div_ceil(1024).to_string();
+        let delivery = match transactional_id {
+            Some(id) => ("transactional.id", id),
+            // Without transactions, the delivery of a record never times out.
+            None => ("message.timeout.ms", "0"),
+        };
         let settings = [
             ("enable.idempotence", "true"),
+            // This partitions keys as the Java client does.
             ("partitioner", "murmur2_random"),
-            ("batch.size", &batch),
-            ("message.max.bytes", &message),
-            ("queue.buffering.max.kbytes", &queue),
-            transactional_id.map_or(("message.timeout.ms", "0"), |id| ("transactional.id", id)),
+            ("batch.size", &batch_bytes),
+            ("message.max.bytes", &message_bytes),
+            ("queue.buffering.max.kbytes", &queue_kib),
+            delivery,
         ];
+
         let client =
             endpoint.client(&settings, |producer: &BaseProducer<Callbacks>| producer.poll(POLL), abort)?;
         Ok(Producer { client, status: status.clone(), sent: 0 })
@@ -218,6 +247,8 @@ impl Producer {
                     return Err(self.client.events.explain(error.into(), "write to Kafka"));
                 }
             }
+
+            // The queue is full. The next delivery report frees space in it.
             self.await_reports(self.sent.min(self.reports() + 1)).await?;
         }
         self.sent += 1;
@@ -233,6 +264,8 @@ impl Producer {
         self.client.events.reports.load(Ordering::Acquire)
     }
 
+    /// Waits until `count` delivery reports have come in total, and fails if any delivery has. While none
+    /// come, the status says `retrying`.
     async fn await_reports(&self, count: usize) -> Result<()> {
         let events = &self.client.events;
         let mut has_stalled = false;
@@ -248,6 +281,7 @@ impl Producer {
                 has_stalled = true;
             }
         }
+
         self.check_deliveries()?;
         if has_stalled {
             self.status.connected();
@@ -255,23 +289,28 @@ impl Producer {
         Ok(())
     }
 
+    /// Fails if any record could not be delivered.
     fn check_deliveries(&self) -> Result<()> {
         let failure = self.client.events.undelivered.lock().clone();
-        failure.map_or(Ok(()), |failure| Err(self.client.events.explain(failure, "write to Kafka")))
+        match failure {
+            Some(failure) => Err(self.client.events.explain(failure, "write to Kafka")),
+            None => Ok(()),
+        }
     }
 
-    /// Commits the transaction, whose records are acknowledged, and begins the next. Brokers learn of that
-    /// with its first record.
+    /// Commits the transaction, whose records must all be acknowledged, and begins the next. The brokers
+    /// learn of the new transaction only with its first record.
     async fn commit(&self) -> Result<()> {
         let commit = |producer: &BaseProducer<Callbacks>| {
             // `commit_transaction` sleeps for 100 ms unless the polling thread has freed the last delivery
-            // reports.
+            // reports, so wait for that in much shorter steps.
             for _ in 0..1_000 {
                 if producer.flush(Duration::ZERO).is_ok() {
                     break;
                 }
                 std::thread::sleep(Duration::from_micros(100));
             }
+
             producer.commit_transaction(TIMEOUT)?;
             Ok(producer.begin_transaction()?)
         };

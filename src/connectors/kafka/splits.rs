@@ -1,4 +1,8 @@
-//! The splits of a topic: one for each partition. The offset of a split is Kafka's offset of the next record.
+//! Maps the partitions of a Kafka topic to the splits of a source, and computes the changes to them.
+//!
+//! A split is an ordered sequence of records for which the grid remembers an offset, here Kafka's offset of
+//! the next record. Each partition is one split. A split's identity includes the topic's id, so that the
+//! offsets of a deleted topic are never applied to a new one with the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +16,7 @@ pub(super) fn identity(name: &str, topic: Topic, partition: usize) -> String {
     format!("{name}/{:032x}/{partition}", topic.id)
 }
 
-/// The partition of a split; none if the split belongs to an earlier topic of that name.
+/// The partition of a split. `None` if the split belongs to an earlier topic of that name.
 pub(super) fn partition(name: &str, topic: Topic, split: &Split) -> Option<usize> {
     let partition = split.identity.rsplit('/').next()?.parse().ok()?;
     (partition < topic.partitions && split.identity == identity(name, topic, partition)).then_some(partition)
@@ -41,8 +45,11 @@ pub(super) fn open_missing(
     }
 }
 
-/// The change for `resume --skip`. `open` has the kept position of each split as its start, and `furthest`
-/// its greatest watermark. `starts` and `ends` bound the partitions.
+/// Computes the change for `resume --skip`, which moves a source past records that Kafka no longer has.
+///
+/// Each partition of the grid has a watermark for each split: the last offset that it has applied. The
+/// `start` of a split in `open` must be the least of the watermarks that were kept, and `furthest` has the
+/// greatest. `starts` and `ends` are the current bounds of the topic's partitions.
 pub(super) fn skip(
     name: &str,
     topic: Topic,
@@ -54,12 +61,14 @@ pub(super) fn skip(
     let mut change = open_missing(name, topic, open, starts);
     for (id, kept) in open {
         match partition(name, topic, kept) {
+            // The split belongs to a topic that was deleted.
             None => change.close.push(*id),
             // The partition was truncated. Watermarks never fall, so it needs a new split.
             Some(partition) if furthest[id] > ends[partition] => {
                 change.close.push(*id);
                 change.open.push(split(name, topic, partition, ends[partition]));
             }
+            // Retention may have deleted the records at the kept position.
             Some(partition) => change.skip.push((*id, kept.start.max(Offset::new(starts[partition])))),
         }
     }

@@ -1,12 +1,17 @@
-//! Decides whether a consumer has read a partition to its end.
+//! Decides whether a consumer has read a Kafka partition to its end.
 //!
-//! There are two signs, and neither is enough. librdkafka's EOF event says nothing of records that came
-//! later. The high watermark is stale while a full queue stops the fetches, and is out of reach behind an
-//! open transaction or a compacted gap.
+//! A source that merges partitions by event time needs to know: it must wait for a partition that is behind,
+//! whose next record may be the oldest, but not indefinitely for one that has nothing more.
+//!
+//! There are two signs of the end, and neither is enough alone. librdkafka's EOF event says nothing of
+//! records that came later. The cached high watermark is stale while a full queue stops the fetches, and the
+//! consumer cannot reach it behind an open transaction or a compacted gap. So a partition is at its end at
+//! once if the consumer has reached a high watermark that is known to be fresh, and otherwise only after one
+//! of the signs has lasted for [`DOUBT_US`].
 
 use embergrid_core::ingest::Tail;
 
-/// One sign alone counts as the end after so many microseconds. A fetch would have brought any records by
+/// One sign alone counts as the end after this many microseconds. A fetch would have brought any records by
 /// then.
 const DOUBT_US: u64 = 1_000_000;
 
@@ -27,10 +32,14 @@ pub(super) struct Polled {
 /// The signs of one partition's end.
 #[derive(Debug, Default)]
 pub(super) struct TailDetector {
+    /// Whether the previous poll has emptied the queue.
     was_drained: bool,
+    /// Whether an EOF event has come, and no record since.
     has_eof: bool,
-    /// Whether a fetch has been answered since the queue could last have been full.
+    /// Whether the high watermark is fresh: a fetch has been answered since the queue could last have been
+    /// full.
     is_fresh: bool,
+    /// The time since which the queue has been empty with only an uncertain sign of the end.
     doubt_since_us: Option<u64>,
     /// The records below `seen_end` were known to exist at `seen_us`.
     seen_end: u64,
@@ -38,23 +47,35 @@ pub(super) struct TailDetector {
 }
 
 impl TailDetector {
-    /// The state of the partition after a poll.
+    /// Takes the outcome of a poll, and returns whether the partition is behind or at its end.
     pub(super) fn observe(&mut self, polled: Polled, now_us: u64) -> Tail {
         let Polled { has_records, has_eof, is_drained, position, high_watermark } = polled;
         if position > self.seen_end {
-            (self.seen_end, self.seen_us) = (high_watermark.unwrap_or(position), now_us);
+            self.seen_end = high_watermark.unwrap_or(position);
+            self.seen_us = now_us;
         }
+
+        // Records in a queue that was empty at the previous poll prove that a fetch was answered since, and
+        // so does an EOF event.
         self.has_eof = has_eof || (self.has_eof && !has_records);
         self.is_fresh = is_drained && (self.is_fresh || self.has_eof || (self.was_drained && has_records));
         self.was_drained = is_drained;
-        let is_level = high_watermark.is_some_and(|end| end <= position);
-        let is_at_end = if !is_drained || (is_level && self.is_fresh) {
+        if !is_drained {
             self.doubt_since_us = None;
-            is_drained
-        } else {
-            (is_level || self.has_eof) && *self.doubt_since_us.get_or_insert(now_us) + DOUBT_US <= now_us
-        };
-        if is_at_end { Tail::AtEnd } else { Tail::Behind }
+            return Tail::Behind;
+        }
+
+        let has_reached_watermark = high_watermark.is_some_and(|end| end <= position);
+        if has_reached_watermark && self.is_fresh {
+            self.doubt_since_us = None;
+            return Tail::AtEnd;
+        }
+        if !has_reached_watermark && !self.has_eof {
+            return Tail::Behind;
+        }
+
+        let doubt_since_us = *self.doubt_since_us.get_or_insert(now_us);
+        if doubt_since_us + DOUBT_US <= now_us { Tail::AtEnd } else { Tail::Behind }
     }
 
     /// The time since which the polled records have been known to exist.

@@ -1,5 +1,6 @@
-//! The checks of `apply`. They connect under a client id of their own, so they never disturb a running
-//! source.
+//! Checks an MQTT connection or source when a user applies it, and previews its messages for a dry run.
+//!
+//! The checks connect under a client id of their own, so they never disturb a running source.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,6 +25,7 @@ use crate::{
 
 /// The time for which a dry run listens for messages.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
+/// The advice for a key that stays the same when the broker repeats a message.
 const LASTING_KEY: &str =
     "make the key of the topic and the reading's own time or number, as in `concat(@topic, '/', FIELD)`";
 
@@ -31,7 +33,7 @@ pub(crate) async fn check_connection(options: &Arc<Options>, connection: &MqttCo
     connect(options, connection).await?.disconnect().await
 }
 
-/// The preview has the messages that are published while it listens.
+/// Checks a source, and returns up to `preview` of the messages that are published within [`PREVIEW_TIME`].
 pub(crate) async fn check_source(
     source: &SourceDefinition,
     connection: &MqttConnection,
@@ -40,6 +42,7 @@ pub(crate) async fn check_source(
     let mut decoder = checked_decoder(source, connection)?;
     let mut client = connect(&source.options, connection).await?;
     client.subscribe(source.entry.spec.location()).await?;
+
     let mut items = Vec::new();
     let mut deadline = std::pin::pin!(tokio::time::sleep(PREVIEW_TIME));
     while items.len() < preview {
@@ -52,7 +55,10 @@ pub(crate) async fn check_source(
         items.extend(reader::decode(&mut decoder, messages, items.len() as u64, now));
     }
     client.disconnect().await?;
-    items.iter_mut().for_each(|item| decoder.make_readable(item));
+
+    for item in &mut items {
+        decoder.make_readable(item);
+    }
     Ok(Checked { items, warning: id_warning(decoder.mapping()) })
 }
 
@@ -61,12 +67,13 @@ async fn connect(options: &Options, connection: &MqttConnection) -> Result<Clien
     Client::connect(options, connection, Session::transient(client_id)).await
 }
 
-/// The decoder of a source whose definition can work with MQTT.
+/// Checks that a source's definition can work with MQTT, and creates its decoder.
 pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnection) -> Result<Decoder> {
     check_spec(&source.entry.spec)?;
     if source.map.rolling.is_some() {
         check_lifetime(source.map.map.expiry, connection.session_expiry_ms()?)?;
     }
+
     let decoder = Decoder::new(source)?;
     check_parts(decoder.mapping())?;
     if decoder.needs_header() {
@@ -75,17 +82,19 @@ pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnec
     Ok(decoder)
 }
 
+/// Fails if the source reads `@key`, which an MQTT message does not have.
 fn check_parts(mapping: &Mapping) -> Result<()> {
     let Some(reader) = mapping.reader_of(Part::Key) else { return Ok(()) };
     Err(Error::invalid(format!("`{reader}` cannot read `@key`: an MQTT message has no key"))
         .hint(format!("{LASTING_KEY}, or else use `@id`")))
 }
 
+/// Warns if the source reads `@id`, which differs when the broker repeats a message.
 fn id_warning(mapping: &Mapping) -> Option<String> {
     let reader = mapping.reader_of(Part::Id)?;
     Some(format!(
-        "`{reader}` reads `@id`, which is new for each delivery: as a key, it lets the messages count twice that the broker repeats \
-         after a failure or a restart of the source; to avoid that, {LASTING_KEY}"
+        "`{reader}` reads `@id`, which is new for each delivery: as a key, it lets the messages count twice \
+         that the broker repeats after a failure or a restart of the source; to avoid that, {LASTING_KEY}"
     ))
 }
 
@@ -103,18 +112,21 @@ fn check_spec(spec: &SourceSpec) -> Result<()> {
     Ok(())
 }
 
-/// A repeated message is no new event only while its row exists, and it may come as late as the session
-/// lasts.
+/// Checks that rows outlive the session. The broker may repeat a message for as long as the session lasts,
+/// and the source recognizes a repeat only while the message's row exists.
 fn check_lifetime(expiry: Expiry, session_ms: u64) -> Result<()> {
-    match expiry.ttl_ms.into_iter().chain(expiry.max_idle_ms).min() {
-        Some(row_ms) if row_ms <= session_ms => Err(Error::invalid(format!(
-            "rows expire after {} s, but a message may be repeated for {} s, and would then count twice in rolling features",
-            row_ms as f64 / 1e3,
-            session_ms as f64 / 1e3
-        ))
-        .hint("raise the map's `ttl` and `max_idle` above the connection's `session_expiry`, or lower that")),
-        _ => Ok(()),
+    let Some(row_ms) = expiry.ttl_ms.into_iter().chain(expiry.max_idle_ms).min() else { return Ok(()) };
+    if row_ms > session_ms {
+        return Ok(());
     }
+
+    Err(Error::invalid(format!(
+        "rows expire after {} s, but a message may be repeated for {} s, and would then count twice in \
+         rolling features",
+        row_ms as f64 / 1e3,
+        session_ms as f64 / 1e3
+    ))
+    .hint("raise the map's `ttl` and `max_idle` above the connection's `session_expiry`, or lower that"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A connection to a broker, on the packets of rumqttc.
+//! A minimal MQTT 5 client for the source. It uses the packet types of rumqttc, but not its event loop.
 //!
 //! The library's event loop sends pings only while it also reads, so it cannot apply back-pressure. Here the
 //! two directions are independent: a source that stops reading leaves the messages with the broker, and still
@@ -24,13 +24,14 @@ use tokio_rustls::TlsConnector;
 use super::frame::{Deframer, Frame, Message};
 use crate::{Options, decode::MAX_RECORD_BYTES};
 
-/// The most messages that the broker may send before they are acknowledged.
+/// Maximum number of unacknowledged messages that the broker may send.
 pub(super) const RECEIVE_MAXIMUM: u16 = 4096;
 const KEEP_ALIVE_SECONDS: u16 = 20;
 /// The longest wait for a connection, and for a subscription.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest silence of a broker, which answers pings.
+/// The connection counts as broken after this long without a byte. A live broker answers pings sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum bytes of one read from the socket.
 const READ_BYTES: usize = 64 << 10;
 /// The packet identifier of the subscription to the source's topic.
 const SUBSCRIPTION_ID: u16 = 1;
@@ -41,9 +42,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 /// The session that a client asks for.
 pub(super) struct Session {
     pub(super) client_id: String,
-    /// Whether the broker discards the session that it has.
+    /// Whether the broker must discard any session that it has for this client id.
     pub(super) clean_start: bool,
-    /// The time for which the broker keeps it after the connection.
+    /// The time for which the broker keeps the session after the connection has ended.
     pub(super) expiry_seconds: u32,
 }
 
@@ -58,7 +59,7 @@ impl Session {
 pub(super) struct Client {
     pub(super) receiver: Receiver,
     pub(super) sender: Sender,
-    /// Whether the broker had the session.
+    /// Whether the broker has resumed an existing session ("session present" in its CONNACK).
     pub(super) is_resumed: bool,
     /// The time between pings, in microseconds.
     pub(super) ping_interval_us: u64,
@@ -71,8 +72,12 @@ impl Client {
         session: Session,
     ) -> Result<Self> {
         let port = broker.port.unwrap_or(if broker.tls { 8883 } else { 1883 });
-        let connected = timeout(HANDSHAKE_TIMEOUT, Self::handshake(options, broker, port, session)).await;
-        connected.unwrap_or_else(|_| Err(broken(io::ErrorKind::TimedOut.into()))).map_err(|error| {
+        let connected =
+            match timeout(HANDSHAKE_TIMEOUT, Self::handshake(options, broker, port, session)).await {
+                Ok(result) => result,
+                Err(_) => Err(timed_out()),
+            };
+        connected.map_err(|error| {
             error.within(format!("failed to connect to the MQTT broker {}:{port}", broker.host))
         })
     }
@@ -87,6 +92,7 @@ impl Client {
         let (read, write) = tokio::io::split(open_socket(options, broker, port).await?);
         let mut receiver = Receiver { socket: read, deframer: Deframer::default(), early: VecDeque::new() };
         let mut sender = Sender(write);
+
         sender.send(vec![connect]).await?;
         let Packet::ConnAck(ConnAck { session_present, code, properties }) = receiver.control().await? else {
             return Err(Error::unavailable("expected CONNACK, got another packet"));
@@ -94,6 +100,8 @@ impl Client {
         if code != ConnectReturnCode::Success {
             return Err(refused(code));
         }
+
+        // The broker may demand a shorter keep-alive than the client has asked for. Pings go at half of it.
         let keep_alive =
             properties.and_then(|granted| granted.server_keep_alive).filter(|seconds| *seconds > 0);
         let seconds = keep_alive.unwrap_or(KEEP_ALIVE_SECONDS).min(KEEP_ALIVE_SECONDS);
@@ -107,23 +115,24 @@ impl Client {
 
     pub(super) async fn subscribe(&mut self, filter: &str) -> Result<()> {
         self.sender.send(vec![subscription(SUBSCRIPTION_ID, [filter.to_owned()])]).await?;
-        // A resumed session has its subscription, and sends its backlog before the answer, which the receiver
-        // checks then.
+
+        // A resumed session already has the subscription, and the broker sends its backlog before the SUBACK.
+        // In that case `Receiver::messages` checks the SUBACK when it arrives.
         if !self.is_resumed {
-            let answer = timeout(HANDSHAKE_TIMEOUT, self.receiver.control()).await;
-            check(&answer.map_err(|_| broken(io::ErrorKind::TimedOut.into()))??)?;
+            let answer =
+                timeout(HANDSHAKE_TIMEOUT, self.receiver.control()).await.map_err(|_| timed_out())??;
+            check(&answer)?;
         }
         Ok(())
     }
 
     pub(super) async fn disconnect(mut self) -> Result<()> {
-        self.sender
-            .send(vec![Packet::Disconnect(Disconnect::new(DisconnectReasonCode::NormalDisconnection))])
-            .await
+        let disconnect = Disconnect::new(DisconnectReasonCode::NormalDisconnection);
+        self.sender.send(vec![Packet::Disconnect(disconnect)]).await
     }
 }
 
-/// A subscription with QoS 1 and without retained messages.
+/// Builds a SUBSCRIBE packet that asks for QoS 1, and for no retained messages.
 pub(super) fn subscription(pkid: u16, filters: impl IntoIterator<Item = String>) -> Packet {
     let filters = filters.into_iter().map(|filter| SubscribeFilter {
         retain_forward_rule: RetainForwardRule::Never,
@@ -140,12 +149,14 @@ fn connect_packet(options: &Options, broker: &MqttConnection, session: Session) 
         (None, Some(password)) => ConnectAuth::Password { password },
         (Some(username), Some(password)) => ConnectAuth::UsernamePassword { username, password },
     };
+
     // No maximum packet size is announced, because a broker drops longer messages silently.
     let properties = ConnectProperties {
         session_expiry_interval: Some(session.expiry_seconds),
         receive_maximum: Some(RECEIVE_MAXIMUM),
         ..ConnectProperties::new()
     };
+
     let Session { client_id, clean_start, .. } = session;
     let connect =
         Connect { keep_alive: KEEP_ALIVE_SECONDS, client_id, clean_start, properties: Some(properties) };
@@ -158,21 +169,24 @@ async fn open_socket(options: &Options, broker: &MqttConnection, port: u16) -> R
     if !broker.tls {
         return Ok(Box::new(socket));
     }
+
     let config = options.tls(broker.ca.as_ref(), broker.cert.as_ref().zip(broker.key.as_ref()))?;
     let name = ServerName::try_from(broker.host.clone())
         .map_err(|_| Error::invalid("`host` is neither a DNS name nor an IP address"))?;
     let socket = TlsConnector::from(Arc::new(config)).connect(name, socket).await.map_err(|error| {
-        Error::unavailable(format!("the TLS handshake failed: {error}"))
-            .hint("check that the port serves TLS, that `ca` has signed the broker's certificate, and that it names `host`")
+        Error::unavailable(format!("the TLS handshake failed: {error}")).hint(
+            "check that the port serves TLS, that `ca` has signed the broker's certificate, and that it \
+             names `host`",
+        )
     })?;
     Ok(Box::new(socket))
 }
 
-/// The direction from the broker.
+/// The receiving half of a connection.
 pub(super) struct Receiver {
     socket: ReadHalf<Box<dyn Socket>>,
     deframer: Deframer,
-    /// The messages that came before the answer to a subscription.
+    /// The messages that arrived while a control packet was awaited.
     early: VecDeque<Message>,
 }
 
@@ -190,11 +204,15 @@ impl Receiver {
         }
     }
 
-    /// Waits for the next packet; none if it is a message, which is kept for [`messages`](Self::messages).
+    /// Waits for the next packet. If that is a message, it is kept for [`messages`](Self::messages), and
+    /// `None` is returned.
     pub(super) async fn answer(&mut self) -> Result<Option<Packet>> {
         loop {
             match self.deframer.next_frame()? {
-                Some(Frame::Control(packet)) => return check(&packet).map(|()| Some(*packet)),
+                Some(Frame::Control(packet)) => {
+                    check(&packet)?;
+                    return Ok(Some(*packet));
+                }
                 Some(Frame::Message(message)) => {
                     self.early.push_back(message);
                     return Ok(None);
@@ -204,7 +222,8 @@ impl Receiver {
         }
     }
 
-    /// Waits for a packet other than a message.
+    /// Waits for a packet other than a message. Messages that come first are buffered, up to a limit on their
+    /// size.
     async fn control(&mut self) -> Result<Packet> {
         let mut bytes = 0;
         while bytes <= MAX_RECORD_BYTES {
@@ -223,18 +242,19 @@ impl Receiver {
         Err(Error::unavailable("the broker sends messages, but does not answer the subscription"))
     }
 
+    /// Reads more bytes from the socket into the deframer.
     async fn fill(&mut self) -> Result<()> {
         self.deframer.buffer.reserve(READ_BYTES);
         let mut socket = (&mut self.socket).take(READ_BYTES as u64);
         match timeout(READ_TIMEOUT, socket.read_buf(&mut self.deframer.buffer)).await {
             Ok(Ok(0)) => Err(broken(io::Error::other("the broker has closed the connection"))),
             Ok(read) => read.map(drop).map_err(broken),
-            Err(_) => Err(broken(io::ErrorKind::TimedOut.into())),
+            Err(_) => Err(timed_out()),
         }
     }
 }
 
-/// The direction to the broker.
+/// The sending half of a connection.
 pub(super) struct Sender(WriteHalf<Box<dyn Socket>>);
 
 impl Sender {
@@ -276,6 +296,10 @@ fn refused(code: ConnectReturnCode) -> Error {
         _ => "see the broker's log",
     };
     Error::invalid(format!("it has refused the connection: {code:?}")).hint(hint)
+}
+
+fn timed_out() -> Error {
+    broken(io::ErrorKind::TimedOut.into())
 }
 
 fn broken(error: io::Error) -> Error {

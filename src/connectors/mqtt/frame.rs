@@ -1,7 +1,9 @@
-//! Splits the bytes from a broker into packets.
+//! Splits the byte stream from an MQTT 5 broker into packets.
 //!
-//! Messages are parsed here and not by the library, for which one that is too long, or is not the UTF-8 that
-//! it claims to be, ends the connection. The broker would send it again for ever.
+//! Control packets are parsed by rumqttc, but PUBLISH packets are parsed here. The library ends the
+//! connection on a message that is too long, or is not the UTF-8 that it claims to be, and the broker would
+//! then send that message again forever. Here such a message is passed on, truncated if need be, so that the
+//! source can store it as a dead letter and acknowledge it.
 
 use bytes::{Buf, Bytes, BytesMut};
 use embergrid_types::{Error, Result};
@@ -9,9 +11,12 @@ use rumqttc::Packet;
 
 use crate::decode::{Headers, MAX_RECORD_BYTES};
 
-/// The part of a longer message that is kept: enough for any topic, and for its dead letter.
+/// The bytes that are kept of a message that is too long: enough for any topic, and for its dead letter.
 const HEAD_BYTES: usize = 192 << 10;
+/// The packet type of a message.
 const PUBLISH: u8 = 3;
+
+// The identifiers of a message's properties.
 const PAYLOAD_FORMAT: u8 = 1;
 const MESSAGE_EXPIRY: u8 = 2;
 const SUBSCRIPTION_ID: u8 = 11;
@@ -46,11 +51,14 @@ pub(super) struct Deframer {
 }
 
 impl Deframer {
-    /// The next packet; none if more bytes are needed.
+    /// Takes the next packet from the buffer. Returns `None` if more bytes are needed.
     pub(super) fn next_frame(&mut self) -> Result<Option<Frame>> {
+        // Skip the rest of a truncated message.
         let discarded = self.excess.min(self.buffer.len());
         self.buffer.advance(discarded);
         self.excess -= discarded;
+
+        // The fixed header is a byte with the packet's type and flags, followed by the length of the rest.
         let Some((&first, rest)) = self.buffer.split_first() else { return Ok(None) };
         let Some((length, digits)) = varint(rest)? else { return Ok(None) };
         let header = 1 + digits;
@@ -59,12 +67,14 @@ impl Deframer {
         if is_truncated && !is_message {
             return Err(malformed());
         }
+
         let kept = if is_truncated { HEAD_BYTES } else { length };
         if self.buffer.len() < header + kept {
             return Ok(None);
         }
         let mut packet = self.buffer.split_to(header + kept);
         self.excess = length - kept;
+
         let frame = if is_message {
             message(first, packet.freeze().slice(header..), is_truncated).map(Frame::Message)
         } else {
@@ -74,26 +84,36 @@ impl Deframer {
     }
 }
 
+/// Parses a PUBLISH packet from its first byte and the `body` after its fixed header. Returns `None` if it is
+/// malformed.
 fn message(first: u8, mut body: Bytes, is_truncated: bool) -> Option<Message> {
-    let length = usize::from(body.try_get_u16().ok()?);
-    let topic = (length <= body.len()).then(|| body.split_to(length))?;
-    let id = match (first >> 1) & 3 {
+    let topic_length = usize::from(body.try_get_u16().ok()?);
+    if topic_length > body.len() {
+        return None;
+    }
+    let topic = body.split_to(topic_length);
+
+    // The source subscribes with QoS 1, so the broker must not send a higher one.
+    let qos = (first >> 1) & 3;
+    let id = match qos {
         0 => None,
         1 => Some(body.try_get_u16().ok()?),
         _ => return None,
     };
-    let (properties, digits) = varint(&body).ok()??;
-    let payload = body.slice((digits + properties).min(body.len())..);
+
+    // The properties lie between their length and the payload. Those of a truncated message may be cut off.
+    let (properties_length, digits) = varint(&body).ok()??;
+    let payload = body.slice((digits + properties_length).min(body.len())..);
     let mut rest = &body[digits..body.len() - payload.len()];
     let mut properties = Headers::default();
     while take_property(&mut rest, &mut properties).is_some() {}
     Some(Message { topic, id, properties, payload, is_truncated })
 }
 
-/// Takes one property of a message, and keeps it if it is a user property. None at the end, or if it is
-/// malformed.
+/// Consumes one property from `rest`, and adds it to `user` if it is a user property. Returns `None` at the
+/// end of the properties, or at a malformed one.
 fn take_property(rest: &mut &[u8], user: &mut Headers) -> Option<()> {
-    let length = match rest.try_get_u8().ok()? {
+    let skipped = match rest.try_get_u8().ok()? {
         USER_PROPERTY => {
             user.push(take_string(rest)?, Some(take_string(rest)?));
             0
@@ -105,7 +125,7 @@ fn take_property(rest: &mut &[u8], user: &mut Headers) -> Option<()> {
         // Content type, response topic and correlation data.
         _ => usize::from(rest.try_get_u16().ok()?),
     };
-    rest.split_off(..length).map(drop)
+    rest.split_off(..skipped).map(drop)
 }
 
 fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -113,13 +133,14 @@ fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..usize::from(length))
 }
 
-/// A variable byte integer and its length; none if it is incomplete.
+/// Decodes MQTT's variable byte integer. Returns its value and its length in bytes, or `None` if it is
+/// incomplete.
 fn varint(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
     let mut value = 0;
-    for (at, byte) in bytes.iter().take(4).enumerate() {
-        value |= usize::from(byte & 0x7f) << (7 * at);
+    for (index, byte) in bytes.iter().take(4).enumerate() {
+        value |= usize::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Ok(Some((value, at + 1)));
+            return Ok(Some((value, index + 1)));
         }
     }
     if bytes.len() < 4 { Ok(None) } else { Err(malformed()) }

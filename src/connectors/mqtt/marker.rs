@@ -1,19 +1,22 @@
-//! Marker subscriptions tell the session that a source has subscribed in from an empty one with the same
-//! client id.
+//! Detects that the broker has lost a source's session, even if it reports "session present".
 //!
-//! Connecting creates a session where there is none. If a task dies before it has reported the loss, the
-//! broker says "session present" to its successor. But that session has no markers. MQTT can only test a
-//! subscription by ending it, so a session has several: each check uses up one, and all are renewed once it
-//! has passed.
+//! Connecting creates a session if there is none. Suppose the broker loses the session, and the task that
+//! notices this dies before it has reported the loss. Its successor then finds the new, empty session under
+//! the same client id, and would silently miss the messages in between.
+//!
+//! So a source also subscribes to *markers*: topics that serve only to recognize its session. An empty
+//! session has none. MQTT can test a subscription only by ending it, so a session has several markers. Each
+//! check uses up one, and all are renewed once the check has passed.
 
 use embergrid_types::{Error, Result};
 use rumqttc::{Packet, SubAck, SubscribeReasonCode, UnsubAck, UnsubAckReason, Unsubscribe};
 
 use super::client::{Client, subscription};
 
-/// So many tasks in a row must die between check and renewal before an intact session is taken for lost.
+/// The number of markers. This many tasks in a row must die between check and renewal before an intact
+/// session is taken for lost.
 const MARKERS: u16 = 4;
-/// The packet identifiers from here on are those of this module.
+/// The first of the packet identifiers that this module uses. The source's own subscription has 1.
 const FIRST_ID: u16 = 2;
 
 fn filter(client_id: &str, number: u16) -> String {
@@ -26,21 +29,24 @@ pub(super) async fn renew(client: &mut Client, client_id: &str) -> Result<()> {
     client.sender.send(vec![subscription(FIRST_ID + MARKERS + 1, filters)]).await
 }
 
-/// Whether a resumed session is not the one that was subscribed in. A message proves that it is.
+/// Whether a resumed session is an empty replacement for the source's own. A marker proves that it is not,
+/// and so does any message, which only a session with a subscription receives.
 pub(super) async fn is_replaced(client: &mut Client, client_id: &str) -> Result<bool> {
     for number in 0..MARKERS {
         let test =
             Unsubscribe { pkid: FIRST_ID + number, ..Unsubscribe::new(filter(client_id, number), None) };
         client.sender.send(vec![Packet::Unsubscribe(test)]).await?;
         match client.receiver.answer().await? {
+            // This marker is gone, but an earlier check may have used it up.
             Some(Packet::UnsubAck(UnsubAck { reasons, .. }))
                 if reasons == [UnsubAckReason::NoSubscriptionExisted] => {}
             Some(Packet::UnsubAck(_)) | None => return Ok(false),
             Some(_) => return Err(unexpected("UNSUBACK")),
         }
     }
-    // Their absence means nothing if the broker refuses markers. This filter is like them, but is never
-    // tested.
+
+    // No marker was found, which means nothing if the broker refuses such subscriptions. Find that out with a
+    // filter of the same form, but one that is never tested as a marker.
     client.sender.send(vec![subscription(FIRST_ID + MARKERS, [filter(client_id, MARKERS)])]).await?;
     match client.receiver.answer().await? {
         Some(Packet::SubAck(SubAck { return_codes, .. })) => {

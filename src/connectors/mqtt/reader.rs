@@ -1,4 +1,11 @@
-//! Passes messages on to their split, and acknowledges them in order once they are committed.
+//! The main loop of an MQTT source, which consists of two concurrent halves.
+//!
+//! [`receive`] decodes messages and queues them in the [`SplitWriter`], which writes them to the map.
+//! [`acknowledge`] sends their PUBACKs in order once they are committed, so that the broker repeats every
+//! message that a failure could lose. It also sends the pings, and so keeps the connection alive while
+//! `receive` is held up by back-pressure.
+//!
+//! MQTT has no offsets. A record's offset here is the count of the connection's messages.
 
 use std::time::Duration;
 
@@ -29,7 +36,9 @@ const TICK: Duration = Duration::from_millis(500);
 
 /// Messages that arrived together, and are not yet acknowledged.
 struct Unacknowledged {
+    /// The offset of the last of them.
     upto: Offset,
+    /// Their packet identifiers. A message with QoS 0 has none.
     ids: Vec<u16>,
     received_us: u64,
 }
@@ -62,9 +71,12 @@ async fn receive(
         let received_us = task.mono_us();
         let ids = messages.iter().filter_map(|message| message.id).collect();
         let items = decode(&mut decoder, messages, count, now);
-        count = items.last().map_or(count, |last| last.offset.major);
-        // `committed` knows only queued records, so the acknowledgement must not be pending before this
-        // returns.
+        if let Some(last) = items.last() {
+            count = last.offset.major;
+        }
+
+        // The records must be queued before `acknowledge` learns of them. `SplitWriter::committed` waits only
+        // for queued records, so they could otherwise be acknowledged too early.
         writer.send(items).await;
         if received.send(Unacknowledged { upto: Offset::new(count), ids, received_us }).await.is_err() {
             return Ok(());
@@ -83,6 +95,7 @@ async fn acknowledge(
     let mut pinged_us = task.mono_us();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let upto = oldest.as_ref().map(|oldest| oldest.upto);
         tokio::select! {
@@ -96,6 +109,7 @@ async fn acknowledge(
                 let now_us = task.mono_us();
                 let lag_us = oldest.as_ref().map_or(0, |oldest| now_us.saturating_sub(oldest.received_us));
                 task.status.set_lag(Lag { seconds: Some(lag_us as f64 / 1e6), ..Lag::default() });
+
                 if now_us >= pinged_us + ping_interval_us {
                     pinged_us = now_us;
                     sender.send(vec![Packet::PingReq]).await?;
@@ -105,41 +119,36 @@ async fn acknowledge(
     }
 }
 
-/// The records of the messages that follow the first `count` of a split.
+/// Decodes messages into the items of a split. `count` is the offset that the split has reached before them.
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
     let mut items = Vec::with_capacity(messages.len());
     for Message { topic, properties, payload, is_truncated, .. } in messages {
         let arrival = Arrival { topic, properties, time: now, id: [fastrand::u64(..), fastrand::u64(..)] };
-        let (writes, context) = match is_truncated {
-            true => (Writes::from(too_long()), Context::None),
-            false => (writes(decoder, &arrival, &payload), Context::Mqtt(arrival)),
+        let (writes, context) = if is_truncated {
+            (Writes::from(too_long()), Context::None)
+        } else {
+            (writes(decoder, &arrival, &payload), Context::Mqtt(arrival))
         };
-        let last = items.last().map_or(count, |last: &Item| last.offset.major);
-        push_writes(
-            &mut items,
-            writes,
-            Offset { major: last, minor: 1 },
-            Offset::new(last + 1),
-            payload,
-            context,
-        );
+
+        // A message may yield both a removal and a write. The removal then gets the offset `within`.
+        let previous = items.last().map_or(count, |last: &Item| last.offset.major);
+        let within = Offset { major: previous, minor: 1 };
+        push_writes(&mut items, writes, within, Offset::new(previous + 1), payload, context);
     }
     items
 }
 
-fn writes(
-    decoder: &mut Decoder,
-    Arrival { topic, properties, time, id: [high, low] }: &Arrival,
-    payload: &[u8],
-) -> Writes {
+/// Decodes one message into its writes to the map.
+fn writes(decoder: &mut Decoder, arrival: &Arrival, payload: &[u8]) -> Writes {
+    let Arrival { topic, properties, time, id: [high, low] } = arrival;
     let topic = String::from_utf8_lossy(topic);
     let id = format_args!("{high:016x}{low:016x}");
-    decoder.writes(
-        &Metadata { headers: Some(properties), time: Some(*time), id: Some(&id), ..Metadata::of(&topic) },
-        payload,
-    )
+    let metadata =
+        Metadata { headers: Some(properties), time: Some(*time), id: Some(&id), ..Metadata::of(&topic) };
+    decoder.writes(&metadata, payload)
 }
 
+/// Decodes a dead letter again, with the topic, properties, time and id of its original arrival.
 struct LetterDecoder(Decoder);
 
 pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {

@@ -6,8 +6,8 @@
 //! [`embergrid_row_files::parquet`] lists the types. A row that does not fit the map is a dead
 //! letter; a file that is corrupt or lacks a required column is an error.
 //!
-//! A source that merges by time first checks the order of a file, and if necessary sorts it into a temporary
-//! file.
+//! A source that merges its files by event time first checks the order of each, and if necessary sorts it
+//! into a temporary file.
 //!
 //! A page can be decoded only as a whole, so the source holds the present page and the dictionary of each
 //! column beside its buffer.
@@ -20,11 +20,13 @@
 //! snapshot) and `__cause` (`expired`, `evicted` or null). The changes of a row are in order, by file and
 //! within each file.
 //!
-//! Each change is written exactly once: a file's footer holds the checkpoint that follows its rows, and a
-//! file is created only if its number is free, which fences a stale task. Files may be moved or deleted once
-//! the cluster has recorded their number. A task therefore also checks its node's lease before each file; one
-//! that is paused between that check and the file's creation is fenced only while the successor's file of
-//! that number is there.
+//! Each change is written exactly once. A file's footer holds the checkpoint from which the sink resumes
+//! after its rows. A file is created only if its number is free, which fences a stale task: it cannot commit
+//! after its successor has.
+//!
+//! Files may be moved or deleted once the cluster has recorded their number, which frees that number again. A
+//! task therefore also checks its node's lease before each file. A task that is paused between that check and
+//! the file's creation is fenced only while the successor's file of that number is there.
 
 mod retry;
 mod row;

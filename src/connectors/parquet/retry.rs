@@ -1,4 +1,8 @@
-//! Reads the rows of dead letters from their files again.
+//! Decodes the dead letters of a Parquet source for a retry.
+//!
+//! A *dead letter* is a record that the source could not write. For Parquet, it names the file and the number
+//! of the row. The row is read from that file again, because the source may have been changed to read other
+//! columns.
 
 use std::collections::VecDeque;
 
@@ -33,6 +37,7 @@ struct OpenFile {
     rows: VecDeque<Item>,
 }
 
+/// The decoder for the dead letters of a Parquet source.
 pub(crate) fn retry_decoder(source: &SourceDefinition) -> Result<Box<dyn RetryDecoder + '_>> {
     Ok(Box::new(Rereader {
         source,
@@ -46,7 +51,8 @@ impl RetryDecoder for Rereader<'_> {
     fn decode(&mut self, _: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
         Box::pin(async move {
             let Context::Parquet { file, number } = context else { return Ok(incomplete()) };
-            match self.read(&file.0, &file.1, number).await {
+            let (object, id) = &*file;
+            match self.read(object, id, number).await {
                 Ok(item) => Ok(Writes { removal: None, write: Some(item.decoded) }),
                 Err(error) if error.is_transient() => Err(error),
                 Err(error) => Ok(error.within("failed to read the row from its file again").into()),
@@ -60,6 +66,7 @@ impl RetryDecoder for Rereader<'_> {
 }
 
 impl Rereader<'_> {
+    /// Reads the row with this number, from 1.
     async fn read(&mut self, object: &Object, id: &str, number: u64) -> Result<Item> {
         let open = match self.open.take().filter(|open| open.object == *object) {
             Some(open) => open,
@@ -71,10 +78,16 @@ impl Rereader<'_> {
         };
         self.has_read_change_log |= open.file.is_change_log();
         let OpenFile { file, rows, .. } = self.open.insert(open);
-        while rows.pop_front_if(|row| row.offset != Offset::new(number)).is_some() {}
+
+        // Letters come in the order of their rows, so this row may already be decoded.
+        while rows.front().is_some_and(|row| row.offset != Offset::new(number)) {
+            rows.pop_front();
+        }
         if rows.is_empty() {
             file.seek(Offset::new(number.saturating_sub(1)));
-            rows.extend(file.next().await?.into_iter().flatten());
+            if let Some(items) = file.next().await? {
+                rows.extend(items);
+            }
         }
         rows.pop_front().ok_or_else(|| Error::invalid("the file has no such row"))
     }

@@ -1,4 +1,9 @@
-//! Decodes the rows of one file by a source's mapping.
+//! Decodes the rows of one Parquet file into writes, by a source's mapping.
+//!
+//! The [`Mapping`] says how the key and the columns of a map are computed from the fields of a record, its
+//! *inputs*. [`RowDecoder`] looks up each input once in the file's footer, and finds its *place*: where that
+//! value is among the file's columns. A [`Row`] then serves the inputs from a decoded batch, or from values
+//! that were restored from a temporary file.
 
 use bytes::Bytes;
 use embergrid_base::row::{Scalar, SortKey, scalar_to_json};
@@ -19,14 +24,15 @@ const MAX_SHOWN_BYTES: usize = 16 << 10;
 /// A mapping, bound to the columns of a file.
 pub(super) struct RowDecoder {
     mapping: Mapping,
-    /// The places of the values that it reads.
+    /// The distinct places that the mapping reads.
     places: Vec<Place>,
-    /// For each input that the file has: the index of its place, and the steps of its path that go into that
-    /// value.
+    /// For each input of the mapping: the index of its place, and the rest of its path, which leads into the
+    /// value there. `None` if the file lacks the input.
     inputs: Vec<Option<(usize, Vec<Step>)>>,
-    /// The index of the place of `__op`, in a sink's file.
+    /// The index of the place of `__op`, the kind of change, in a file that a sink has written.
     op: Option<usize>,
     path: String,
+    /// Stands for the file in the `@id` of its rows.
     id: String,
 }
 
@@ -36,34 +42,39 @@ impl RowDecoder {
         let mapping = source.mapping()?;
         let mut places = Vec::new();
         let mut inputs = Vec::new();
-        let mut add = |place: Place| {
-            places.iter().position(|known| *known == place).unwrap_or_else(|| {
-                places.push(place);
-                places.len() - 1
-            })
-        };
         for input in mapping.inputs() {
-            let found = locate(footer, input)?;
-            // Taken as absent, a struct would make `refund IS NULL` true in every row.
-            let is_struct = || mapping.is_operand(input) && first_member(footer, input).is_some();
-            if found.is_none() && (mapping.expects_in(path, input) || is_struct()) {
+            if let Some((place, rest)) = locate(footer, input)? {
+                inputs.push(Some((add_place(&mut places, place), rest)));
+                continue;
+            }
+
+            if mapping.expects_in(path, input) {
                 return Err(no_column(footer, input));
             }
-            if found.is_none() {
-                mapping.check_case(path, input, footer.names())?;
+            // The file has a struct of this name. If the input counted as absent, an expression such as
+            // `refund IS NULL` would be true in every row.
+            if mapping.is_operand(input) && first_member(footer, input).is_some() {
+                return Err(no_column(footer, input));
             }
-            inputs.push(found.map(|(place, rest)| (add(place), rest)));
+            mapping.check_case(path, input, footer.names())?;
+            inputs.push(None);
         }
-        // With a key such as `@id`, each change is a row of its own, a deletion too.
-        let op = footer.find(OP).filter(|_| mapping.is_key_a_field()).map(|field| add(Place::of(field)));
+
+        // With a key that is made of metadata, such as `@id`, each change is a row of its own, even a
+        // deletion. `__op` is then not interpreted.
+        let op = match footer.find(OP) {
+            Some(field) if mapping.is_key_a_field() => Some(add_place(&mut places, Place::of(field))),
+            _ => None,
+        };
         Ok(RowDecoder { mapping, places, inputs, op, path: path.to_owned(), id: id.to_owned() })
     }
 
+    /// Whether the rows are read as the changes that a sink has written.
     pub(super) fn is_change_log(&self) -> bool {
         self.op.is_some()
     }
 
-    /// The fields of the file that it reads.
+    /// The fields of the file that the decoder reads.
     pub(super) fn fields(&self) -> impl Iterator<Item = usize> {
         self.places.iter().flat_map(Place::fields)
     }
@@ -85,7 +96,16 @@ impl RowDecoder {
     }
 }
 
-/// The place of an input, and the rest of its path.
+/// Adds a place unless it is known, and returns its index.
+fn add_place(places: &mut Vec<Place>, place: Place) -> usize {
+    if let Some(index) = places.iter().position(|known| *known == place) {
+        return index;
+    }
+    places.push(place);
+    places.len() - 1
+}
+
+/// Finds the place of an input, and the rest of its path. Returns `None` if the file lacks the input.
 fn locate(footer: &mut Footer, input: &Input) -> Result<Option<(Place, Vec<Step>)>> {
     let Some((field, mut rest)) = input.splits().find_map(|(name, path)| Some((footer.find(name)?, path)))
     else {
@@ -98,6 +118,7 @@ fn locate(footer: &mut Footer, input: &Input) -> Result<Option<(Place, Vec<Step>
     Ok(place.map(|place| (place, rest.to_vec())))
 }
 
+/// If the input names a struct, such as `total`, returns its first member, such as `total.value`.
 fn first_member<'a>(footer: &'a Footer, input: &Input) -> Option<&'a str> {
     footer.names().find(|name| name.strip_prefix(&input.name).is_some_and(|rest| rest.starts_with('.')))
 }
@@ -133,7 +154,7 @@ enum Values<'a> {
 }
 
 impl Row<'_> {
-    /// The row's write or removal; none if the source's `where` drops it.
+    /// The row's write or removal, or `None` if the source's `where` drops it.
     pub(super) fn decode(&self) -> Result<Option<Decoded>> {
         let RowDecoder { mapping, op, .. } = self.decoder;
         let change = match op.map(|op| self.value(op)) {
@@ -148,7 +169,7 @@ impl Row<'_> {
         self.with_metadata(|metadata| mapping.change(metadata, change).single())
     }
 
-    /// The row's key and the value of the column `time`; none if either is invalid.
+    /// The row's key and its event time, from the map's column `time`. Returns `None` if either is invalid.
     pub(super) fn sort_key(&self, time: usize) -> Option<SortKey> {
         self.with_metadata(|metadata| self.decoder.mapping.sort_key(time, metadata, self))
     }
@@ -160,15 +181,24 @@ impl Row<'_> {
 
     /// The readable inputs as a JSON object, for a dead letter or a dry run.
     pub(super) fn to_json(&self) -> Bytes {
-        let members =
-            self.decoder.mapping.inputs().iter().filter_map(|input| match self.get(input).ok()?? {
-                Field::Scalar(Scalar::Str(text)) if text.len() > MAX_SHOWN_BYTES => None,
-                Field::Scalar(Scalar::Bytes(bytes)) if bytes.len() > MAX_SHOWN_BYTES => None,
-                Field::Scalar(Scalar::Vector(it)) if it.as_le_bytes().len() > MAX_SHOWN_BYTES => None,
-                Field::Json(json) => Some((input.name.clone(), json)),
-                field => Some((input.name.clone(), scalar_to_json(field.as_scalar()?))),
-            });
-        serde_json::Value::Object(members.collect()).to_string().into()
+        let mut members = serde_json::Map::new();
+        for input in self.decoder.mapping.inputs() {
+            let Ok(Some(field)) = self.get(input) else { continue };
+            let value = match field {
+                Field::Scalar(Scalar::Str(text)) if text.len() > MAX_SHOWN_BYTES => continue,
+                Field::Scalar(Scalar::Bytes(bytes)) if bytes.len() > MAX_SHOWN_BYTES => continue,
+                Field::Scalar(Scalar::Vector(vector)) if vector.as_le_bytes().len() > MAX_SHOWN_BYTES => {
+                    continue;
+                }
+                Field::Json(json) => json,
+                field => {
+                    let Some(scalar) = field.as_scalar() else { continue };
+                    scalar_to_json(scalar)
+                }
+            };
+            members.insert(input.name.clone(), value);
+        }
+        serde_json::Value::Object(members).to_string().into()
     }
 
     fn with_metadata<T>(&self, read: impl FnOnce(&Metadata<'_>) -> T) -> T {

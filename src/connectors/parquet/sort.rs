@@ -1,4 +1,8 @@
-//! Sorts the rows of a file by event time and key, as `map load` does.
+//! Sorts the rows of a Parquet file by event time and key, as `map load` does.
+//!
+//! Rolling features depend on the order of events, so a source that merges by time sorts each file that is
+//! out of order. It is an external merge sort: [`EventSorter`] writes sorted *runs* to temporary files and
+//! merges them. The result is a [`Spill`], a temporary file from which the source then reads the rows.
 
 use std::io;
 
@@ -28,14 +32,14 @@ pub(super) struct Sort {
     order: EventOrder,
     /// The index of the map's column of event times.
     time: usize,
-    /// Whether the rows of different entities meet in context windows.
+    /// Whether the map also has windows over other entities, so that the order between entities matters too.
     spans_entities: bool,
     scratch: Scratch,
     cancelled: CancellationToken,
 }
 
 impl Sort {
-    /// None if the map has no event time.
+    /// Returns `None` if the map has no event time.
     pub(super) fn of(source: &SourceDefinition, cancelled: CancellationToken) -> Option<Self> {
         let map = &source.map.map;
         let time = map.time_column()?;
@@ -61,33 +65,45 @@ impl Sort {
         Ok(false)
     }
 
-    /// Sorts all rows, also those that `where` drops, so that a new `where` leaves the ranks alone. Rows
-    /// without a key or a time come first. Fails with `overloaded` if the disk lacks the space.
+    /// Sorts the file. Rows without a key or a time come first. Fails with `overloaded` if the disk lacks the
+    /// space.
+    ///
+    /// The rows that the source's `where` drops are sorted too. A row's rank is its offset, which must stay
+    /// the same if `where` is changed while the file is partly read.
     pub(super) fn run(&self, footer: &Footer, decoder: &RowDecoder) -> Result<Spill> {
         let mut reader = footer.select(decoder.fields())?;
         let mut sorter = EventSorter::new(RUN_BYTES, &self.scratch.0);
         let capacity = self.scratch.capacity().map_err(|error| self.failed(error))?;
-        let mut bytes = 0;
-        let mut largest = 0;
+
+        let mut total_bytes = 0;
+        let mut largest_row_bytes = 0;
         while let Some(batch) = self.next_batch(&mut reader)? {
             for row in batch.rows().map(|index| decoder.row(&batch, index)) {
-                let first = || SortKey { time_us: i64::MIN, key: Key::from(i64::MIN) };
-                let key = row.sort_key(self.time).unwrap_or_else(first);
+                let least_key = || SortKey { time_us: i64::MIN, key: Key::from(i64::MIN) };
+                let key = row.sort_key(self.time).unwrap_or_else(least_key);
                 let packed = pack(row.values());
-                let size = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
-                (bytes, largest) = (bytes + size, size.max(largest));
-                if bytes > capacity || bytes / RUN_BYTES as u64 * largest > MERGE_BYTES {
-                    return Err(
-                        self.failed(format_args!("there is space for only {} MiB of its rows", bytes >> 20))
-                    );
+
+                // The rows must fit on the disk, and one row of each run in memory.
+                let row_bytes = (ROW_OVERHEAD_BYTES + key.key.packed().len() + packed.len()) as u64;
+                total_bytes += row_bytes;
+                largest_row_bytes = row_bytes.max(largest_row_bytes);
+                let runs = total_bytes / RUN_BYTES as u64;
+                if total_bytes > capacity || runs * largest_row_bytes > MERGE_BYTES {
+                    return Err(self.failed(format_args!(
+                        "there is space for only {} MiB of its rows",
+                        total_bytes >> 20
+                    )));
                 }
+
                 let is_written = matches!(row.decode(), Ok(Some(_)));
                 sorter.push(key, row.number, packed, is_written).map_err(|error| self.failed(error))?;
             }
         }
+
         self.write(sorter).map_err(|error| self.failed(error))
     }
 
+    /// Merges the runs into a spill.
     fn write(&self, sorter: EventSorter) -> io::Result<Spill> {
         let mut spill = SpillWriter::new(0, &self.scratch);
         for row in sorter.finish()? {
@@ -99,10 +115,9 @@ impl Sort {
 
     fn next_batch(&self, reader: &mut Reader) -> Result<Option<Batch>> {
         if self.cancelled.is_cancelled() {
-            Err(Error::unavailable("the source has stopped"))
-        } else {
-            reader.next_batch()
+            return Err(Error::unavailable("the source has stopped"));
         }
+        reader.next_batch()
     }
 
     fn failed(&self, why: impl std::fmt::Display) -> Error {

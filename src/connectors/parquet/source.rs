@@ -1,4 +1,16 @@
-//! The rows of a Parquet file as records.
+//! Reads the rows of one Parquet file as the records of a source.
+//!
+//! Usually the rows come straight from the file, in its order. Two cases go through a *spill*, a temporary
+//! file of rows:
+//!
+//! - A source that merges its files by event time needs each file in that order. A file that is out of order
+//!   is sorted into a spill first.
+//! - In a merge of many files, their decoded pages would take too much memory. A *released* file drops its
+//!   pages, and reads the next rows ahead into a spill.
+//!
+//! [`Rows`] is the state machine for this. Each partition remembers the last offset that it has applied, its
+//! *watermark*, and skips the rows up to there. So a partly read file must always go on in the order in which
+//! it was begun.
 
 use std::{io, sync::Arc};
 
@@ -20,28 +32,30 @@ use crate::{
     source::{Context, Item},
 };
 
-/// The bytes of the records that are decoded at once. Those of a batch may be far more than its pages: a
-/// dictionary repeats values.
+/// The limit for the bytes of the records that are decoded at once. The records of a batch may be far larger
+/// than its pages, because a dictionary stores a repeated value only once.
 const STEP_BYTES: usize = 1 << 20;
 /// The most records that are decoded at once.
 const STEP_RECORDS: usize = 512;
 /// The bytes of the rows that a released file reads ahead.
 const READ_AHEAD_BYTES: u64 = 16 << 20;
 
-/// Sorted rows that are not needed yet are kept only while the disk can sort so many further bytes.
+/// Sorted rows that are not needed yet are kept only while the disk has space to sort this many further
+/// bytes.
 const SPARE_BYTES: u64 = 4 << 30;
 
 /// The rows of one Parquet file, as records of a source.
 ///
-/// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank, with a
-/// digest of the order as its minor part. So the watermarks of a split tell in which order it was begun, and
-/// it goes on in the same one.
+/// The offset of a row is its number, from 1. If the file had to be sorted, it is the row's rank in the
+/// sorted order, with a digest of that order as its minor part. So the watermarks tell in which order the
+/// file was begun, and it goes on in the same one.
 pub(crate) struct ParquetFile {
     shared: Arc<Shared>,
     /// The file and its id, for dead letters.
     file: Arc<(Object, String)>,
     /// The offset of the last row that was returned or skipped.
     offset: Offset,
+    /// Whether the source merges its files by event time.
     merges: bool,
     shows_records: bool,
     /// Ends a sort that nothing waits for.
@@ -57,10 +71,11 @@ struct Shared {
     rows: Mutex<Rows>,
 }
 
+/// The place from which the next rows come.
 enum Rows {
-    /// The split is new, and is sorted if it has to be.
+    /// No row was read yet. The file's order has to be checked, and the file sorted if necessary.
     Unchecked,
-    /// The split was begun in the sorted order with this digest.
+    /// The file was begun in the sorted order with this digest, and has to be sorted again.
     ToSort(u64),
     /// In the order of the file, with the batch that was read last.
     Stored(Reader, Option<Batch>),
@@ -71,9 +86,11 @@ enum Rows {
 }
 
 impl ParquetFile {
-    /// Reads the footer. Fails with `invalid` if it is not Parquet or lacks a required field; other errors
-    /// are the store's. The `@id` of a row is `{id}:{number}`. Rows come in the order of the file, unless it
-    /// is [resumed](Self::resume).
+    /// Opens a file by reading its footer. The `@id` of a row is `{id}:{number}`. Rows come in the order of
+    /// the file, unless it is [resumed](Self::resume).
+    ///
+    /// Fails with `invalid` if the file is not Parquet or lacks a required field. Other errors are the
+    /// store's.
     pub(crate) async fn open(
         source: &SourceDefinition,
         store: &Store,
@@ -83,6 +100,7 @@ impl ParquetFile {
         let mut footer = read_footer(store, object).await?;
         let decoder = RowDecoder::new(source, &mut footer, &object.path, id)?;
         let rows = Rows::Stored(footer.select(decoder.fields())?, None);
+
         let cancel = CancellationToken::new();
         let shared = Arc::new(Shared {
             footer,
@@ -110,12 +128,12 @@ impl ParquetFile {
         self.shared.decoder.is_change_log()
     }
 
-    /// The offset up to which it is read.
+    /// The offset up to which the file is read.
     pub(crate) fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// Gives every item its record, for a dry run.
+    /// Makes every item carry its row as JSON, for a dry run. Otherwise only rows with an error do.
     pub(crate) fn show_records(&mut self) {
         self.shows_records = true;
     }
@@ -125,11 +143,13 @@ impl ParquetFile {
         self.offset = offset;
     }
 
-    /// Reads a newly opened file as a split with this least and this greatest watermark.
+    /// Makes a newly opened file go on after `start`, the least watermark. The greatest one, `furthest`,
+    /// tells the order in which the file was begun.
     pub(crate) fn resume(&mut self, start: Offset, furthest: Offset) {
         self.offset = start;
         match furthest {
             Offset::ZERO if self.merges => *self.shared.rows.lock() = Rows::Unchecked,
+            // The file goes on in its own order.
             Offset { minor: 0, .. } => {}
             Offset { minor: digest, .. } => *self.shared.rows.lock() = Rows::ToSort(digest),
         }
@@ -141,30 +161,43 @@ impl ParquetFile {
         self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
     }
 
-    /// Frees its pages for good, in a merge of many files. Further rows are read ahead into a temporary file.
+    /// Frees the file's pages for good, in a merge of many files. Further rows are read ahead into a
+    /// temporary file.
     pub(crate) fn release(&mut self) {
         if let Some(rows @ Rows::Stored(..)) = self.shared.rows.try_lock().as_deref_mut() {
             *rows = Rows::Released;
         }
     }
 
-    /// Some further rows; none at the end. Errors as in `open`, `overloaded` without space to sort, and
-    /// `invalid` if its order has changed. It is cancel safe.
+    /// Returns the next rows, or `None` at the end. It is cancel-safe.
+    ///
+    /// Fails like [`open`](Self::open), and also with `overloaded` if there is no space to sort, and with
+    /// `invalid` if the file's sorted order has changed.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>> {
         let shared = self.shared.clone();
         let position = self.offset.major;
         if position >= self.rows() {
             return Ok(None);
         }
+
         let mut step =
             Step { items: Vec::new(), file: self.file.clone(), bytes: 0, shows_records: self.shows_records };
-        let items = blocking(move || shared.read(position, &mut step).map(|()| step.items)).await?;
-        self.offset = items.last().map_or(self.offset, |item| item.offset);
+        let items = blocking(move || {
+            shared.read(position, &mut step)?;
+            Ok(step.items)
+        })
+        .await?;
+
+        if let Some(last) = items.last() {
+            self.offset = last.offset;
+        }
         Ok(Some(items))
     }
 }
 
 impl Shared {
+    /// Fills `step` with the rows after the first `position` ones. The state advances until it can supply
+    /// them.
     fn read(&self, position: u64, step: &mut Step) -> Result<()> {
         let rows = &mut *self.rows.lock();
         loop {
@@ -188,21 +221,31 @@ impl Shared {
         }
     }
 
+    /// Repeats the sort of a partly read file, and checks that it gives the same order as before.
     fn sort_again(&self, digest: u64) -> Result<Rows> {
-        let spill = self.sort.as_ref().map(|sort| sort.run(&self.footer, &self.decoder)).transpose()?;
-        spill.filter(|spill| spill.digest == digest).map(Rows::Spilled).ok_or_else(|| {
-            Error::invalid("the file is partly read, and the source's new `columns` or `where` would sort it differently")
-                .hint("apply the earlier ones until the file is read, or reset the source")
-        })
+        if let Some(sort) = &self.sort {
+            let spill = sort.run(&self.footer, &self.decoder)?;
+            if spill.digest == digest {
+                return Ok(Rows::Spilled(spill));
+            }
+        }
+        Err(Error::invalid(
+            "the file is partly read, and the source's new `columns` or `where` would sort it \
+             differently",
+        )
+        .hint("apply the earlier ones until the file is read, or reset the source"))
     }
 
-    /// A reader decodes a row group from its start, so opening one for each batch takes quadratic time. That
-    /// remains the fallback on a full disk.
+    /// Copies the next rows of a released file into a spill.
+    ///
+    /// A reader decodes a row group from its start, so opening a new one for each batch would take quadratic
+    /// time. That remains the fallback on a full disk.
     fn read_ahead(&self, position: u64) -> Result<Rows> {
         let mut reader = self.footer.select(self.decoder.fields())?;
         if !self.scratch.capacity().is_ok_and(|capacity| capacity >= READ_AHEAD_BYTES) {
             return Ok(Rows::Stored(reader, None));
         }
+
         reader.seek(position);
         let mut spill = SpillWriter::new(position, &self.scratch);
         let mut bytes = 0;
@@ -232,6 +275,7 @@ impl Shared {
             *batch = reader.next_batch()?;
         }
         let Some(batch) = batch else { return Ok(()) };
+
         for index in position..batch.rows().end {
             if !step.push(Offset::new(index + 1), &self.decoder.row(batch, index)) {
                 break;
@@ -253,7 +297,7 @@ impl Shared {
     }
 }
 
-/// The records of one call.
+/// The records that one call of [`ParquetFile::next`] collects.
 struct Step {
     file: Arc<(Object, String)>,
     items: Vec<Item>,
@@ -266,8 +310,11 @@ impl Step {
     fn push(&mut self, offset: Offset, row: &Row<'_>) -> bool {
         let decoded = row.decode();
         let payload = if decoded.is_err() || self.shows_records { row.to_json() } else { Bytes::new() };
-        self.bytes +=
-            payload.len() + decoded.iter().flatten().map(|decoded| decoded.op.size()).sum::<usize>();
+        self.bytes += payload.len();
+        if let Ok(Some(write)) = &decoded {
+            self.bytes += write.op.size();
+        }
+
         let context = Context::Parquet { file: self.file.clone(), number: row.number };
         self.items.push(Item { offset, decoded, payload, context });
         self.bytes < STEP_BYTES && self.items.len() < STEP_RECORDS

@@ -1,4 +1,8 @@
-//! Rows of a Parquet file in a temporary file: sorted, or read ahead.
+//! A *spill*: rows of a Parquet file in a temporary file, after they were sorted or read ahead.
+//!
+//! A row has a *number*, its place in the Parquet file from 1, and a *rank*, its place in the reading order
+//! from 0. The spill stores the rows by rank. Each consists of its number and its length, as little-endian
+//! `u64`s, and its [packed](pack) values.
 
 use std::{
     io::{self, BufReader, BufWriter, Read, Seek, Write},
@@ -16,13 +20,14 @@ use crate::{
     files::Scratch,
 };
 
-/// [Packed](pack) rows with their numbers.
+/// A spill that is being read.
 pub(super) struct Spill {
     file: BufReader<SpooledTempFile>,
-    /// The rank of the row at the file's cursor; none after an error.
+    /// The rank of the row at the file's cursor. `None` before the first read and after an error.
     next: Option<u64>,
     pub(super) ranks: Range<u64>,
-    /// A hash of the order of the numbers; 0 only for the order of the Parquet file.
+    /// A hash of the order of the rows, by which a later sort is checked to give the same one. It is 0 only
+    /// for the order of the Parquet file.
     pub(super) digest: u64,
 }
 
@@ -30,7 +35,7 @@ pub(super) struct Spill {
 pub(super) struct SpillWriter {
     file: BufWriter<SpooledTempFile>,
     ranks: Range<u64>,
-    /// None while each row is in its own place.
+    /// The hash of the rows that have moved. `None` while each row is in its place in the Parquet file.
     hash: Option<u64>,
 }
 
@@ -46,52 +51,61 @@ impl SpillWriter {
             let moved = [number, self.ranks.end].map(u64::to_le_bytes);
             self.hash = Some(xxh3_64_with_seed(moved.as_flattened(), self.hash.unwrap_or(0)));
         }
+
         self.file.write_all([number, packed.len() as u64].map(u64::to_le_bytes).as_flattened())?;
         self.file.write_all(packed)
     }
 
     pub(super) fn finish(self) -> io::Result<Spill> {
-        // The mark of a file keeps 32 bits of an offset's minor part.
+        // The digest becomes the minor part of offsets, of which the checkpoint of a file keeps 32 bits.
         let digest = self.hash.map_or(0, |hash| (hash >> 32).max(1));
         Ok(Spill { file: BufReader::new(self.file.into_inner()?), next: None, ranks: self.ranks, digest })
     }
 }
 
 impl Spill {
-    /// Reads the row of a rank, from 0, and returns its number. Only consecutive ranks are cheap.
+    /// Reads the row of a rank into `packed`, and returns its number. The spill has no index, so only
+    /// consecutive ranks are cheap.
     pub(super) fn read(&mut self, rank: u64, packed: &mut Vec<u8>) -> io::Result<u64> {
-        let first = match self.next.take().filter(|next| *next <= rank) {
-            Some(next) => next,
-            None => self.file.rewind().map(|()| self.ranks.start)?,
+        let first = match self.next.take() {
+            Some(next) if next <= rank => next,
+            _ => {
+                self.file.rewind()?;
+                self.ranks.start
+            }
         };
-        let mut head = [[0; 8]; 2];
+
+        let mut header = [[0; 8]; 2];
         for _ in first..=rank {
-            self.file.read_exact(head.as_flattened_mut())?;
-            packed.resize(u64::from_le_bytes(head[1]) as usize, 0);
+            self.file.read_exact(header.as_flattened_mut())?;
+            let [_, length] = header;
+            packed.resize(u64::from_le_bytes(length) as usize, 0);
             self.file.read_exact(packed)?;
         }
+
         self.next = Some(rank + 1);
-        Ok(u64::from_le_bytes(head[0]))
+        let [number, _] = header;
+        Ok(u64::from_le_bytes(number))
     }
 }
 
-/// Packs each value as a tag, a length of three bytes, and its bytes. One that makes the row too long becomes
-/// an error.
+/// Packs the values of a row, each as a tag byte, a length of three bytes, and its bytes. A value that would
+/// make the row too long is packed as an error.
 pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u8> {
     let mut packed = Vec::new();
     for value in values {
         match value {
             Ok(Value::Scalar(Scalar::Null)) => append(&mut packed, b'0', &[]),
-            Ok(Value::Scalar(Scalar::Bool(it))) => append(&mut packed, b'?', &[it.into()]),
-            Ok(Value::Scalar(Scalar::I32(it))) => append(&mut packed, b'i', &it.to_le_bytes()),
-            Ok(Value::Scalar(Scalar::I64(it))) => append(&mut packed, b'I', &it.to_le_bytes()),
-            Ok(Value::Scalar(Scalar::F32(it))) => append(&mut packed, b'f', &it.to_le_bytes()),
-            Ok(Value::Scalar(Scalar::F64(it))) => append(&mut packed, b'F', &it.to_le_bytes()),
-            Ok(Value::Scalar(Scalar::Timestamp(it))) => append(&mut packed, b'T', &it.0.to_le_bytes()),
-            Ok(Value::Scalar(Scalar::Str(it))) => append(&mut packed, b's', it.as_bytes()),
-            Ok(Value::Scalar(Scalar::Bytes(it))) => append(&mut packed, b'b', it),
-            Ok(Value::Scalar(Scalar::Vector(it))) => append(&mut packed, b'v', it.as_le_bytes()),
-            Ok(Value::Text(it)) => append(&mut packed, b't', it.as_bytes()),
+            Ok(Value::Scalar(Scalar::Bool(flag))) => append(&mut packed, b'?', &[flag.into()]),
+            Ok(Value::Scalar(Scalar::I32(number))) => append(&mut packed, b'i', &number.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::I64(number))) => append(&mut packed, b'I', &number.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::F32(number))) => append(&mut packed, b'f', &number.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::F64(number))) => append(&mut packed, b'F', &number.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::Timestamp(time))) => append(&mut packed, b'T', &time.0.to_le_bytes()),
+            Ok(Value::Scalar(Scalar::Str(text))) => append(&mut packed, b's', text.as_bytes()),
+            Ok(Value::Scalar(Scalar::Bytes(bytes))) => append(&mut packed, b'b', bytes),
+            Ok(Value::Scalar(Scalar::Vector(vector))) => append(&mut packed, b'v', vector.as_le_bytes()),
+            Ok(Value::Text(text)) => append(&mut packed, b't', text.as_bytes()),
             Err(error) => append(&mut packed, b'!', error.message.as_bytes()),
         }
     }
@@ -99,9 +113,14 @@ pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u
 }
 
 fn append(packed: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
-    let (tag, bytes) =
-        if packed.len() + bytes.len() > MAX_RECORD_BYTES { (b'>', &[][..]) } else { (tag, bytes) };
-    packed.extend_from_slice(&((bytes.len() as u32) << 8 | u32::from(tag)).to_le_bytes());
+    if packed.len() + bytes.len() > MAX_RECORD_BYTES {
+        // This tag stands for the error "too long", and has no bytes.
+        packed.extend_from_slice(&u32::from(b'>').to_le_bytes());
+        return;
+    }
+
+    let header = (bytes.len() as u32) << 8 | u32::from(tag);
+    packed.extend_from_slice(&header.to_le_bytes());
     packed.extend_from_slice(bytes);
 }
 
@@ -114,10 +133,13 @@ pub(super) fn unpack(mut packed: &[u8]) -> io::Result<Vec<Result<Value<'_>>>> {
     Ok(values)
 }
 
+/// Takes the first value off `packed`. Returns `None` if the bytes are malformed, and `Some(Err(_))` for an
+/// error that was packed in place of a value.
 fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
-    let head = u32::from_le_bytes(packed.split_off(..4)?.try_into().ok()?);
-    let bytes = packed.split_off(..(head >> 8) as usize)?;
-    Some(Ok(Value::Scalar(match head as u8 {
+    let header = u32::from_le_bytes(packed.split_off(..4)?.try_into().ok()?);
+    let bytes = packed.split_off(..(header >> 8) as usize)?;
+
+    let scalar = match header as u8 {
         b'0' => Scalar::Null,
         b'?' => Scalar::Bool(bytes == [1]),
         b'i' => Scalar::I32(i32::from_le_bytes(*bytes.first_chunk()?)),
@@ -132,7 +154,8 @@ fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
         b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?.to_owned()))),
         b'>' => return Some(Err(too_long())),
         _ => return None,
-    })))
+    };
+    Some(Ok(Value::Scalar(scalar)))
 }
 
 #[cfg(test)]
@@ -157,9 +180,11 @@ mod tests {
         ];
         let mut values = Vec::from(scalars.map(|scalar| Ok(Value::Scalar(scalar))));
         values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
+
         let mut writer = SpillWriter::new(0, &Scratch(std::env::temp_dir()));
         (0..1_000).for_each(|rank| writer.push(1_000 - rank, &pack(values.iter().cloned())).unwrap());
         let mut spill = writer.finish().unwrap();
+
         let mut packed = Vec::new();
         for rank in [700, 701, 0, 999] {
             assert_eq!(spill.read(rank, &mut packed).unwrap(), 1_000 - rank);

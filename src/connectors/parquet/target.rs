@@ -1,4 +1,9 @@
-//! A directory of numbered Parquet files as the target of a sink.
+//! A directory of numbered Parquet files as the target of a sink, which writes out the changes of a map.
+//!
+//! Changes are encoded into a file in memory, and a commit creates that file under the next number. Its
+//! footer holds the *checkpoint*, from which the sink resumes, so rows and checkpoint are stored atomically.
+//! The creation fails if the number is taken, which keeps a stale task from committing after its successor.
+//! The footer also names the sink, so that two sinks cannot share a directory unnoticed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,9 +23,9 @@ use crate::{
     status::TaskStatus,
 };
 
-/// The key in a footer of the sink's external name.
+/// The footer property that holds the name of the sink, which is unique among all clusters.
 const OWNER: &str = "embergrid.sink";
-/// The key in a footer of the checkpoint, as JSON.
+/// The footer property that holds the checkpoint, as JSON.
 const CHECKPOINT: &str = "embergrid.checkpoint";
 const MAX_FILE_BYTES: usize = 128 << 20;
 
@@ -71,17 +76,23 @@ impl Directory {
         }
     }
 
-    /// Reads on from the reported file, which need not exist any more.
+    /// Finds the checkpoint of the last committed file.
+    ///
+    /// `reported` is the last checkpoint that the cluster has recorded. Later files may have been committed
+    /// since, so the search goes on from its number. Its own file need not exist any more.
     async fn last_checkpoint(&self, reported: Option<&Checkpoint>) -> Fallible<Option<Checkpoint>> {
         if reported.is_none() {
             self.check_owner().await?;
         }
+
         let mut sequence = reported.map_or(0, |reported| reported.sequence);
         let mut last = None;
         while let Some(file) = self.store.find(&self.spec.file_path(sequence + 1)).await? {
-            (sequence, last) = (sequence + 1, Some(file));
+            sequence += 1;
+            last = Some(file);
         }
         let Some(last) = last else { return Ok(reported.cloned()) };
+
         let checkpoint = self.checkpoint_of(&last).await?;
         if checkpoint.sequence != sequence {
             let error = Error::conflict(format!("{} was written as file {}", last.path, checkpoint.sequence));
@@ -90,20 +101,27 @@ impl Directory {
         Ok(Some(checkpoint))
     }
 
+    /// Reads the checkpoint in a file's footer. It is a fatal fault if this sink has not written the file.
     async fn checkpoint_of(&self, file: &Object) -> Fallible<Checkpoint> {
         let footer = read_footer(&self.store, file).await.map_err(|error| error.within(&file.path))?;
-        let json = footer.property(CHECKPOINT).filter(|_| footer.property(OWNER) == Some(&self.owner));
-        json.and_then(|json| serde_json::from_str(json).ok()).ok_or_else(|| {
-            let error = Error::conflict(format!("{} was not written by this sink", file.path));
-            Fault::Fatal(
-                error.hint("give each sink a directory of its own: move the files away, or apply a new sink with another `path`"),
-            )
-        })
+        if let Some(json) = footer.property(CHECKPOINT)
+            && footer.property(OWNER) == Some(&self.owner)
+            && let Ok(checkpoint) = serde_json::from_str(json)
+        {
+            return Ok(checkpoint);
+        }
+
+        let error = Error::conflict(format!("{} was not written by this sink", file.path));
+        Err(Fault::Fatal(error.hint(
+            "give each sink a directory of its own: move the files away, or apply a new sink with \
+             another `path`",
+        )))
     }
 }
 
-/// The columns of the files.
+/// The columns of the files: the key, the map's columns, and three that describe the change.
 struct Layout {
+    /// The name and the type of the key's column.
     key: (String, Kind),
     schema: Arc<Schema>,
 }
@@ -121,18 +139,20 @@ impl Layout {
         let row = RowRef::trusted(&self.schema, change.row.value())?;
         let position = change.shown_position();
         let stored = self.schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal());
-        let mut values: Vec<_> = stored.map(|(at, _)| row.value(at)).collect();
+
+        let mut values: Vec<_> = stored.map(|(index, _)| row.value(index)).collect();
         values.extend([Scalar::Str(change.op.name()), position.as_deref().map_or(Scalar::Null, Scalar::Str)]);
         values.push(change.cause.map_or(Scalar::Null, |cause| Scalar::Str(cause.name())));
         writer.push(KeyRef::from_packed(change.row.key())?, &values)
     }
 }
 
+/// The target of a running sink.
 struct Files {
     directory: Directory,
     layout: Arc<Layout>,
     max_age: Duration,
-    /// The next file, in memory, from its first row on.
+    /// The next file, in memory. `None` until it has a row.
     writer: Option<Writer>,
 }
 
@@ -155,6 +175,7 @@ impl Target for Files {
     }
 
     fn write(&mut self, items: Vec<Item>) -> BoxFuture<'_, Fallible<Vec<Rejected>>> {
+        // Encoding takes CPU time, so the writer moves to a blocking thread and back.
         let layout = self.layout.clone();
         let mut writer = self.writer.take();
         let encode = move || {
@@ -168,14 +189,15 @@ impl Target for Files {
             }
             Ok(writer)
         };
+
         Box::pin(async move {
             self.writer = blocking(encode).await?;
             Ok(Vec::new())
         })
     }
 
-    /// The compare-and-set is the creation of the file: its name is taken if another task has committed since
-    /// `expected`.
+    /// Creates the next file. That is the compare-and-set, so `_expected` is not needed: the file's name is
+    /// taken if another task has committed since.
     fn commit<'a>(
         &'a mut self,
         _expected: Option<&'a Checkpoint>,
@@ -187,6 +209,7 @@ impl Target for Files {
                 .map_err(|error| Error::internal(format!("failed to encode a checkpoint: {error}")))?;
             let owner = self.directory.owner.clone();
             let path = self.directory.spec.file_path(next.sequence);
+
             let content =
                 blocking(move || writer.finish(&[(OWNER, &owner), (CHECKPOINT, &checkpoint)])).await?;
             if !self.directory.store.create(&path, content.into()).await? {

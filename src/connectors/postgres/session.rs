@@ -1,4 +1,8 @@
-//! An ordinary SQL connection.
+//! Ordinary SQL sessions with PostgreSQL, for sources and sinks.
+//!
+//! Values are exchanged as text, so every session needs the same [`SETTINGS`]. A source sets them once, at
+//! login. A sink may be behind a connection pooler such as PgBouncer, which can run each transaction in
+//! another session of the server, so it sets them in every transaction.
 
 use std::{ops::Deref, time::Duration};
 
@@ -15,12 +19,12 @@ use crate::Options;
 
 /// The longest time for connecting and logging in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A server that is silent for so long is taken to be gone.
+/// A server that is silent for this long is taken to be gone.
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
 /// The name of our sessions in `pg_stat_activity`.
 pub(super) const APPLICATION: &str = "embergrid";
-/// Fixes the text form of values, whatever the defaults of the database and the role are. Compiling a query
-/// of the catalog would take far longer than running it.
+/// Settings that fix the text form of values, whatever the defaults of the database and the role are. JIT is
+/// off because compiling a query of the catalog would take far longer than running it.
 pub(super) const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO,YMD -c IntervalStyle=iso_8601 \
      -c extra_float_digits=3 -c bytea_output=hex -c standard_conforming_strings=on -c jit=off";
 
@@ -36,11 +40,11 @@ impl<'a> Server<'a> {
     pub(super) fn new(options: &Options, spec: &'a PostgresConnection) -> Result<Self> {
         let password = spec.password.as_ref().map(|secret| options.secret(secret)).transpose()?;
         let identity = spec.cert.as_ref().zip(spec.key.as_ref());
-        let tls = spec.tls.then(|| options.tls(spec.ca.as_ref(), identity)).transpose()?;
+        let tls = if spec.tls { Some(options.tls(spec.ca.as_ref(), identity)?) } else { None };
         Ok(Server { spec, password, tls })
     }
 
-    /// Opens a session that keeps its settings, and so is not behind a connection pooler.
+    /// Opens a session that keeps its [`SETTINGS`]. Fails if the server is behind a connection pooler.
     pub(super) async fn connect(&self) -> Result<Session> {
         self.in_time(async {
             let session = self.log_in(Some(SETTINGS)).await?;
@@ -60,8 +64,10 @@ impl<'a> Server<'a> {
 
     /// Bounds the time of a login, and adds the address to its error.
     pub(super) async fn in_time<T>(&self, login: impl Future<Output = Result<T>>) -> Result<T> {
-        let late = |_| Err(lost(format_args!("no answer within {} s", CONNECT_TIMEOUT.as_secs())));
-        let result = tokio::time::timeout(CONNECT_TIMEOUT, login).await.unwrap_or_else(late);
+        let result = match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
+            Ok(result) => result,
+            Err(_) => Err(lost(format_args!("no answer within {} s", CONNECT_TIMEOUT.as_secs()))),
+        };
         result.map_err(|error| error.within(format_args!("{}:{}", self.spec.host, self.spec.port())))
     }
 
@@ -83,6 +89,8 @@ impl<'a> Server<'a> {
         if let Some(password) = &self.password {
             config.password(password);
         }
+
+        // tokio-postgres does its I/O in a separate future. A `JoinSet` aborts that task when it is dropped.
         let mut socket = JoinSet::new();
         let client = if let Some(tls) = &self.tls {
             let tls = MakeRustlsConnect::new(tls.clone());
@@ -129,7 +137,7 @@ impl Session {
         self.rows(sql, parameters).await?.iter().map(|row| row.try_get(0).map_err(failed)).collect()
     }
 
-    /// The rows of a query, as structs with the names of its columns.
+    /// The rows of a query, deserialized into structs whose fields are named like its columns.
     pub(super) async fn records<T: DeserializeOwned>(
         &self,
         sql: &str,

@@ -1,12 +1,13 @@
-//! The names of tables and columns, and their description in the server's catalog.
+//! Quotes the names of tables and columns for SQL, and reads the description of a table from the server's
+//! catalog.
 
 use embergrid_types::{Error, Result};
 
 use super::{error::failed, session::Session};
 
-/// The server cuts longer identifiers.
+/// The server silently truncates longer identifiers.
 const MAX_IDENTIFIER_BYTES: usize = 63;
-/// The condition on `pg_attribute` for [`Table::columns`].
+/// The condition on `pg_attribute` that selects [`Table::columns`]: no system, dropped or generated columns.
 pub(super) const WRITABLE_COLUMN: &str = "attnum > 0 AND NOT attisdropped AND attgenerated = ''";
 
 /// Quotes an identifier, so that it is taken literally.
@@ -31,7 +32,7 @@ pub(super) fn qualified(location: &str) -> Result<String> {
     Ok(parts.collect::<Result<Vec<_>>>()?.join("."))
 }
 
-/// A table that exists.
+/// The description of an existing table.
 pub(super) struct Table {
     /// Its OID, which a later table of the same name does not have.
     pub(super) id: u32,
@@ -57,11 +58,13 @@ pub(super) struct TableColumn {
 impl Table {
     /// Describes the table of a connector, if it exists.
     pub(super) async fn find(session: &Session, location: &str) -> Result<Option<Table>> {
-        const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class'), oid FROM pg_class WHERE oid = to_regclass($1)";
+        const TABLE: &str = "SELECT relkind::text, obj_description(oid, 'pg_class'), oid FROM pg_class \
+             WHERE oid = to_regclass($1)";
         const COLUMNS: &str = "SELECT attname::text, atttypid, format_type((\
                WITH RECURSIVE bases(id) AS (SELECT atttypid UNION SELECT typbasetype FROM pg_type JOIN bases ON oid = id) \
                SELECT id FROM bases JOIN pg_type ON oid = id WHERE typtype <> 'd'), -1), attnum FROM pg_attribute \
              WHERE attrelid = to_regclass($1)";
+
         let name = qualified(location)?;
         let Some(table) = session.rows(TABLE, &[&name]).await?.pop() else { return Ok(None) };
         let is_partitioned = match table.try_get(0).map_err(failed)? {
@@ -73,7 +76,8 @@ impl Table {
                 );
             }
         };
-        let column = |row: &tokio_postgres::Row| {
+
+        let read_column = |row: &tokio_postgres::Row| {
             Ok(TableColumn {
                 name: row.try_get(0)?,
                 type_id: row.try_get(1)?,
@@ -83,7 +87,8 @@ impl Table {
         };
         let rows =
             session.rows(&format!("{COLUMNS} AND {WRITABLE_COLUMN} ORDER BY attnum"), &[&name]).await?;
-        let columns = rows.iter().map(column).collect::<std::result::Result<_, _>>().map_err(failed)?;
+        let columns = rows.iter().map(read_column).collect::<std::result::Result<_, _>>().map_err(failed)?;
+
         Ok(Some(Table {
             id: table.try_get(2).map_err(failed)?,
             name,

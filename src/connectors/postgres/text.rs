@@ -1,4 +1,7 @@
-//! PostgreSQL's text forms of values, under the settings of our sessions.
+//! Parses and formats PostgreSQL's text forms of values. The source receives every value as text, and the
+//! sink sends most of them as text.
+//!
+//! The forms depend on the settings of a session. Ours always use UTC, ISO dates and hexadecimal `bytea`.
 
 use std::{fmt::Write, iter::Peekable, str::Chars};
 
@@ -11,33 +14,41 @@ use crate::decode::tree::infinite_time;
 /// The most dimensions of an array in PostgreSQL.
 const MAX_DIMENSIONS: usize = 6;
 
-/// Parses a `bytea`.
+/// Parses a `bytea` in hexadecimal form, such as `\x00ab`.
 pub(super) fn parse_bytes(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
     pairs.map(|pair| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()).collect()
 }
 
-/// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. The infinities are the latest and the earliest
-/// time. None for years outside 1 to 9999.
+/// Parses a `timestamptz`, or a `timestamp` or `date` as UTC. `infinity` and `-infinity` become the latest
+/// and the earliest time. Returns `None` for years outside 1 to 9999.
 pub(super) fn parse_time(text: &str) -> Option<Timestamp> {
     if text.ends_with("+00") {
         return Timestamp::from_rfc3339(text);
     }
-    infinite_time(text).or_else(|| {
-        let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
-        Timestamp::from_rfc3339(&[date, "T", time, "Z"].concat())
-    })
+    if let Some(time) = infinite_time(text) {
+        return Some(time);
+    }
+
+    let (date, time) = text.split_once(' ').unwrap_or((text, "00:00:00"));
+    Timestamp::from_rfc3339(&[date, "T", time, "Z"].concat())
 }
 
-/// Parses an array, such as `{{1,NULL},{"a b",c}}`.
+/// Parses an array, such as `{{1,NULL},{"a b",c}}`. `element` converts the text of each element that is not
+/// null.
 pub(super) fn parse_array(text: &str, element: &dyn Fn(String) -> Value) -> Option<Value> {
     // Bounds precede an array that does not begin at 1: `[0:1]={1,2}`.
     let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
+
     let mut chars = text.chars().peekable();
-    parse_dimension(&mut chars, element, MAX_DIMENSIONS).filter(|_| chars.next().is_none())
+    let array = parse_dimension(&mut chars, element, MAX_DIMENSIONS)?;
+    let is_at_end = chars.next().is_none();
+    is_at_end.then_some(array)
 }
 
+/// Parses one pair of braces. `depth` bounds the further nesting, so that malformed input cannot overflow the
+/// stack.
 fn parse_dimension(
     chars: &mut Peekable<Chars<'_>>,
     element: &dyn Fn(String) -> Value,
@@ -62,6 +73,7 @@ fn parse_dimension(
     Some(Value::Array(values))
 }
 
+/// Parses an element in double quotes, from its opening quote on.
 fn parse_quoted(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
     chars.next();
     let mut text = String::new();
@@ -74,8 +86,8 @@ fn parse_quoted(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
     }
 }
 
-/// Formats a value; none for null. A vector is an array if `is_array`, or else in the form of JSON and of
-/// pgvector.
+/// Formats a value, or returns `None` for null. A vector is written as the array `{1,2}` if `is_array`, and
+/// otherwise as `[1,2]`, the form of JSON and of pgvector.
 pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
     Some(match value {
         Scalar::Null => return None,
@@ -85,10 +97,13 @@ pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
         Scalar::F32(value) => value.to_string(),
         Scalar::F64(value) => value.to_string(),
         Scalar::Str(text) => text.to_owned(),
-        Scalar::Bytes(bytes) => bytes.iter().fold(String::from("\\x"), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
+        Scalar::Bytes(bytes) => {
+            let mut text = String::from("\\x");
+            for byte in bytes {
+                let _ = write!(text, "{byte:02x}");
+            }
             text
-        }),
+        }
         Scalar::Timestamp(time) => time.to_string(),
         Scalar::Vector(vector) => {
             let elements = vector.iter().map(|element| element.to_string()).collect::<Vec<_>>().join(",");

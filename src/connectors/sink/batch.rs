@@ -1,4 +1,8 @@
-//! The items of one write to a target.
+//! Collects the notices of a sink's subscription into batches, each of which is one write to the target, and
+//! estimates from them whether the sink has a backlog.
+//!
+//! The subscription has credit-based flow control: each event costs credits, and a partition may spend at
+//! most a *window* of them before the sink has read on.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +11,7 @@ use embergrid_types::PartitionId;
 
 use super::{Change, Item, Op, Rejected};
 
-/// A batch takes no further notice once it has so many items, or rows of so many bytes.
+/// A batch takes no further notice once it has this many items, or rows of [`MAX_BYTES`].
 const MAX_ITEMS: usize = 16_384;
 const MAX_BYTES: usize = 4 << 20;
 
@@ -18,12 +22,13 @@ pub(super) const QUIET_US: u64 = 1_000_000;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
-    /// The changes on which the sink's `where` has failed. They are not among the items and their rows.
+    /// The changes for which the sink's `where` could not be evaluated. They become dead letters, and do not
+    /// count in `items`, `rows` or `bytes`.
     pub(super) failed: Vec<Rejected>,
     failed_bytes: usize,
     pub(super) rows: u64,
     pub(super) bytes: usize,
-    /// The credits that each partition has spent on it.
+    /// The credits that each partition has spent on the batch.
     costs: BTreeMap<PartitionId, u32>,
 }
 
@@ -32,6 +37,7 @@ impl Batch {
         let cost = self.costs.entry(partition).or_default();
         for event in events {
             *cost = cost.saturating_add(event.cost());
+
             let bytes = event.row_bytes();
             let Event { kind, row, version, at: position, cause, failure, .. } = event;
             let op = match kind {
@@ -41,11 +47,13 @@ impl Batch {
                 EventKind::Removed => Op::Delete,
             };
             let change = Change { op, row, version, partition, position, cause };
+
             if let Some(error) = failure {
                 self.failed_bytes += bytes;
                 self.failed.push(Rejected { change, error: error.within("`where`") });
                 continue;
             }
+
             self.rows += 1;
             self.bytes += change.row.size();
             self.items.push(Item::Change(change));
@@ -83,6 +91,7 @@ impl Backlog {
         }
     }
 
+    /// Whether the sink has probably read every change.
     pub(super) fn is_drained(&self, now_us: u64) -> bool {
         now_us >= self.until_us
     }

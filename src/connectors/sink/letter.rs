@@ -1,4 +1,5 @@
-//! The dead letter of a rejected change.
+//! Builds the *dead letter* of a change that a sink has given up: a row of the map `NAME-dead`, which users
+//! can inspect and retry.
 
 use embergrid_base::row::{MAX_ROW_BYTES, RowRef, to_json};
 use embergrid_catalog::Map;
@@ -12,10 +13,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Change, Rejected};
 
+/// The dead letter of a change. Its id depends only on the change, so a change that is read again after a
+/// restart gets the same letter.
 pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> DeadLetter {
     let Change { row, version, partition, position, .. } = change;
-    // One entry may change many rows, and a late score changes a row without raising its version.
-    let place = position.map_or_else(|| version.0.to_string(), |position| position.to_string());
+
+    // The id needs both the key and the position in the log: one entry may change many rows, and a late score
+    // changes a row without raising its version. The row of a snapshot has no position.
+    let place = match position {
+        Some(position) => position.to_string(),
+        None => version.0.to_string(),
+    };
     DeadLetter {
         id: format!("{partition}:{place}:{:016x}", xxh3_64(row.key())),
         split: partition.to_string(),
@@ -28,7 +36,7 @@ pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> D
     }
 }
 
-/// The context of a sink's letter.
+/// The data that a sink's dead letter keeps for a retry.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Refused {
     /// The packed key of the row.
@@ -43,6 +51,8 @@ impl Refused {
     }
 }
 
+/// The row as users see it in the letter: a JSON object of its key and its columns, without the internal
+/// ones.
 fn row_as_json(map: &Map, row: &Record) -> String {
     let mut members = serde_json::Map::new();
     if let Some(schema) = map.schema()
@@ -51,6 +61,7 @@ fn row_as_json(map: &Map, row: &Record) -> String {
         members = to_json(row);
         members.retain(|name, _| schema.named(name).is_some_and(|column| !column.is_internal()));
     }
+
     let key = Key::from_packed(row.key()).ok().and_then(|key| serde_json::to_value(key.payload()).ok());
     members.insert(map.key_name.as_deref().unwrap_or("__key").to_owned(), key.unwrap_or_default());
     serde_json::Value::Object(members).to_string()

@@ -1,9 +1,11 @@
-//! The part of a sink that is the same for all systems.
+//! The part of a sink that is the same for all systems. A sink is a connector that writes the changes of a
+//! map to an external *target*, such as a table or a topic.
 //!
-//! A sink is one task with an ordinary subscription, so it never slows writers. It commits the subscription's
-//! token to its [`Target`] in the same atomic step as the rows, and resumes from there. So every change is
-//! written exactly once, in order for each row and entity. Only the rows of a snapshot may repeat: an
-//! interrupted snapshot of a partition begins again.
+//! A sink is one task with an ordinary subscription, so it never slows writers. The subscription's *token* is
+//! its position in every partition. The task commits it to its [`Target`] as a *checkpoint*, in the same
+//! atomic step as the rows, and resumes from there. So every change is written exactly once, in order for
+//! each row and entity. Only the rows of a snapshot may repeat: an interrupted snapshot of a partition begins
+//! again.
 //!
 //! - **Start.** With `snapshot = false` the sink first stores its position in the catalog, even while the
 //!   target is down. A changed `where`, `updates` or `removals` keeps the position, and applies from there
@@ -12,8 +14,8 @@
 //! - **Overrun.** If a partition's log no longer reaches back to the token, that is counted, and a snapshot
 //!   of the partition follows. With `on_overrun = "fail"` the sink fails instead, until
 //!   `connector resume --skip` or `connector reset`.
-//! - **Lost token.** The catalog hears of checkpoints about every 10 s. A target that is behind the catalog
-//!   has lost data, and the sink fails. `resume --skip` goes on from the catalog's checkpoint.
+//! - **Lost token.** The task reports its checkpoint to the catalog about every 10 s. A target that is behind
+//!   the catalog has lost data, and the sink fails. `resume --skip` goes on from the catalog's checkpoint.
 //! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in
 //!   `NAME-dead` before the commit that passes it.
 //! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds
@@ -55,11 +57,13 @@ use crate::{
     supervisor::require_lease,
 };
 
-/// Runs a sink until it has to start again.
+/// Runs one attempt of a sink. It returns `Ok` when it needs to be started again with a new definition.
 pub(crate) async fn run(grid: &Grid, definition: SinkDefinition, status: &Arc<TaskStatus>) -> Fallible<()> {
     if definition.entry.start == SinkStart::Latest {
         return Ok(find_start(grid, &definition.entry).await?);
     }
+
+    // The lag counts from when the sink first fell behind, even if that was in an earlier attempt.
     let mut behind_since_us = grid.mono_us();
     status.update(|observed| behind_since_us = *observed.behind_since_us.get_or_insert(behind_since_us));
     resume(grid, &definition, status, behind_since_us).await
@@ -67,6 +71,7 @@ pub(crate) async fn run(grid: &Grid, definition: SinkDefinition, status: &Arc<Ta
 
 /// Stores the present position of the map as the start of the sink.
 async fn find_start(grid: &Grid, sink: &Sink) -> Result<()> {
+    // A subscription to no kind of event, and without a snapshot, yields only positions.
     let mut subscription = grid.subscribe(&sink.spec.map, None, EventKinds::from_iter([]), None, false)?;
     let token = loop {
         subscription.next().await?;
@@ -74,6 +79,7 @@ async fn find_start(grid: &Grid, sink: &Sink) -> Result<()> {
             break token;
         }
     };
+
     let started = ConnectorCommand::SinkStarted(sink.connector.task_on(grid.me()), token);
     grid.propose(Command::Connector(started)).await.map(drop)
 }
@@ -88,11 +94,14 @@ async fn resume(
     let sink = &*definition.entry;
     require_lease(grid)?;
     let mut target = adapter::open_target(definition, status).await?;
-    // Connecting may have taken long, and a stale task must not fence its successor (protocol rule 77).
+
+    // Connecting may have taken long, and the sink may have moved to another node meanwhile. A stale task
+    // must not fence its successor (protocol rule 77).
     require_lease(grid)?;
     if grid.catalog().sink_node(sink) != Some(grid.me()) {
         return Ok(());
     }
+
     target.fence().await?;
     let stored = target.read_checkpoint(sink.checkpoint.as_ref()).await?;
     let policy = target.policy();
@@ -100,8 +109,10 @@ async fn resume(
     status.update(|observed| observed.max_age_us = commits.max_age_us);
     let writer = SinkWriter::resume(sink, stored, commits, behind_since_us, grid.mono_us())
         .map_err(|error| cannot_resume(&sink.connector.name, error))?;
+
     let subscription = subscribe(grid, sink, writer.start())?;
     status.connected();
+
     let (reports, checkpoints) = watch::channel(None);
     let dead_letters = DeadLetters::new(grid, &sink.connector, status);
     let arbiter = Arbiter::default();
@@ -117,6 +128,7 @@ async fn resume(
         reports,
         arbiter,
     };
+
     tokio::select! {
         ended = task.run() => ended,
         () = report::keep_reporting(grid, sink, policy, checkpoints) => Ok(()),
@@ -131,6 +143,7 @@ fn commit_policy(Policy { max_bytes, max_age, commits_empty, .. }: Policy) -> Co
     }
 }
 
+/// Subscribes to the kinds of changes that the sink writes: from `token` on, or else with a snapshot.
 fn subscribe(
     grid: &Grid,
     Sink { connector, spec, .. }: &Sink,
@@ -142,11 +155,13 @@ fn subscribe(
         .chain((spec.removals == Removals::Delete).then_some(EventKind::Removed))
         .collect();
     let condition = spec.condition.as_deref();
+
     let Some(token) = token else { return Ok(grid.subscribe(&spec.map, condition, kinds, None, true)?) };
     grid.resubscribe(&spec.map, condition, kinds, token).map_err(|error| {
         let name = &connector.name;
         Fault::Fatal(error.within("failed to resume from the sink's checkpoint").hint(format!(
-            "`embergrid connector reset {name} --to earliest` begins with the present rows, `--to latest` with the next change"
+            "`embergrid connector reset {name} --to earliest` begins with the present rows, \
+             `--to latest` with the next change"
         )))
     })
 }
@@ -154,12 +169,18 @@ fn subscribe(
 fn cannot_resume(name: &str, error: ResumeError) -> Fault {
     match error {
         ResumeError::Stale => Fault::Transient(
-            Error::conflict("the target has a checkpoint from a later reset of the sink than this node knows")
-                .hint("if this lasts, make sure that no other sink or restored cluster writes to the same target"),
+            Error::conflict(
+                "the target has a checkpoint from a later reset of the sink than this node knows",
+            )
+            .hint(
+                "if this lasts, make sure that no other sink or restored cluster writes to the \
+                     same target",
+            ),
         ),
         ResumeError::Lost { stored, reported } => Fault::Fatal(
             Error::conflict(format!(
-                "the target has lost the sink's position: expected checkpoint {reported} or later, got {stored}"
+                "the target has lost the sink's position: expected checkpoint {reported} or later, \
+                 got {stored}"
             ))
             .hint(format!(
                 "`embergrid connector resume {name} --skip` goes on without the rows that it has lost; \

@@ -1,7 +1,13 @@
-//! Keeps the old version of a row from overwriting the new one, after its affinity has changed.
+//! Keeps a sink from overwriting the new version of a row with the old one, after the row's affinity has
+//! changed.
 //!
-//! The two are in different partitions, whose changes have no order. So if they contend for one row of the
-//! target, the map decides: the one that it no longer has is not written.
+//! The affinity is the part of a key that chooses the partition. If payment 7 moves from card A to card B,
+//! the map removes one row and puts another, in partitions whose changes have no order among each other. A
+//! target that is keyed by the payment alone has one row for both, so a late change from card A could
+//! overwrite that from card B.
+//!
+//! Keys that differ only in their affinity therefore form a *contest*, which the map decides: the sink asks
+//! it which of them it has now, and does not write the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Item};
 
-/// The longest wait while the map has both versions, in microseconds: a removal may commit after the put of
-/// its move.
+/// The longest wait while the map has both versions, in microseconds. The removal of the old version may
+/// commit after the put of the new one.
 const SETTLE_US: u64 = 2_000_000;
 const POLL: Duration = Duration::from_millis(20);
 const KEYS_PER_CALL: usize = 512;
@@ -27,16 +33,17 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<FindKeys>(grid, net);
 }
 
+/// Decides the contests of one sink.
 #[derive(Default)]
 pub(super) struct Arbiter {
-    /// A group of keys that has outlasted a wait. While the map has them, there is no further wait, which
-    /// would throttle the sink.
+    /// A group of keys that the map still had after a whole wait, so they are probably real duplicates. While
+    /// the map has several of them, the sink does not wait again, as that would slow every batch.
     pub(super) duplicates: Vec<Key>,
 }
 
 impl Arbiter {
-    /// Drops the upserts of rows that have moved. `stored` are [their rivals](super::Target::stored_rivals)
-    /// in the target.
+    /// Drops from `items` the upserts of rows that have moved. `stored` has the keys of
+    /// [the rows in the target](super::Target::stored_rivals) that these upserts would overwrite.
     pub(super) async fn drop_outdated(
         &mut self,
         grid: &Grid,
@@ -48,11 +55,17 @@ impl Arbiter {
             stored.push(Key::from_packed(change.row.key())?);
         }
         let mut contests = Contests::among(stored)?;
+
         let began_us = grid.mono_us();
         loop {
             let present = find(grid, map, &contests.open.concat()).await?;
             contests.decide(&present);
-            if contests.open.is_empty() || find(grid, map, &self.duplicates).await?.len() > 1 {
+            if contests.open.is_empty() {
+                break;
+            }
+
+            let has_known_duplicates = find(grid, map, &self.duplicates).await?.len() > 1;
+            if has_known_duplicates {
                 break;
             }
             if began_us + SETTLE_US <= grid.mono_us() {
@@ -61,6 +74,7 @@ impl Arbiter {
             }
             tokio::time::sleep(POLL).await;
         }
+
         items.retain(|item| {
             item.upsert().is_none_or(|Change { row, .. }| !contests.losers.contains(row.key()))
         });
@@ -68,6 +82,7 @@ impl Arbiter {
     }
 }
 
+/// The contests of one batch.
 struct Contests {
     /// The undecided groups of keys that differ only in their affinity.
     open: Vec<Vec<Key>>,
@@ -77,8 +92,9 @@ struct Contests {
 
 impl Contests {
     fn among(keys: Vec<Key>) -> Result<Self> {
+        let distinct: BTreeSet<Key> = keys.into_iter().collect();
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for key in BTreeSet::from_iter(keys) {
+        for key in distinct {
             groups.entry(Key::new(key.payload(), None)?).or_default().push(key);
         }
         Ok(Contests {
@@ -87,10 +103,13 @@ impl Contests {
         })
     }
 
-    /// A group without any row has no loser: its rows may have expired, and the target still wants one.
+    /// Takes the keys that are not `present` in the map out of their groups, and closes the groups with at
+    /// most one key left.
     fn decide(&mut self, present: &BTreeSet<Key>) {
         self.open.retain_mut(|group| {
-            let absent = Vec::from_iter(group.extract_if(.., |key| !present.contains(key)));
+            let absent: Vec<Key> = group.extract_if(.., |key| !present.contains(key)).collect();
+            // A group without any row has no loser: its rows may have expired, and the target still needs
+            // one.
             if !group.is_empty() {
                 self.losers.extend(absent.iter().map(|key| key.packed().to_vec()));
             }
@@ -99,11 +118,11 @@ impl Contests {
     }
 }
 
-/// The keys that have a committed row.
+/// Asks the partitions which of the keys have a committed row.
 async fn find(grid: &Grid, map: MapId, keys: &[Key]) -> Result<BTreeSet<Key>> {
     let mut present = BTreeSet::new();
     for keys in keys.chunks(KEYS_PER_CALL) {
-        let partitions = BTreeSet::from_iter(keys.iter().map(|key| grid.partition_of(key)));
+        let partitions: BTreeSet<_> = keys.iter().map(|key| grid.partition_of(key)).collect();
         gather(grid, &FindKeys { map, keys: keys.to_vec() }, partitions, |_, part: Vec<Key>| {
             present.extend(part)
         })
@@ -112,6 +131,7 @@ async fn find(grid: &Grid, map: MapId, keys: &[Key]) -> Result<BTreeSet<Key>> {
     Ok(present)
 }
 
+/// The request behind [`find`]. Each partition answers with those of its keys that have a row.
 #[derive(Clone, Serialize, Deserialize)]
 struct FindKeys {
     map: MapId,
@@ -124,9 +144,13 @@ impl PartitionRequest for FindKeys {
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<Self::Part> {
         let find_in = |partition| -> Result<Self::Part> {
-            let here = self.keys.iter().filter(|key| grid.partition_of(key) == partition);
-            here.filter_map(|key| Some(grid.read(partition, self.map, key).transpose()?.map(|_| key.clone())))
-                .collect()
+            let mut present = Vec::new();
+            for key in &self.keys {
+                if grid.partition_of(key) == partition && grid.read(partition, self.map, key)?.is_some() {
+                    present.push(key.clone());
+                }
+            }
+            Ok(present)
         };
         partitions.into_iter().map(|partition| (partition, find_in(partition))).collect()
     }

@@ -1,4 +1,8 @@
-//! Reports checkpoints to the catalog, beside the flow of rows.
+//! Reports a sink's checkpoints, its committed positions, to the catalog. This runs concurrently with the
+//! sink's task, so rows never wait for consensus.
+//!
+//! The catalog's copy shows when a target has lost data. For a target that stores no checkpoint, it is also
+//! where the next task resumes.
 
 use std::time::Duration;
 
@@ -10,7 +14,8 @@ use super::Policy;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Reports the latest checkpoint, the first one at once. Returns if the catalog refuses the task.
+/// Keeps reporting the latest checkpoint, and reports the first one at once. Returns if the catalog refuses a
+/// report, as when the task has been replaced.
 pub(super) async fn keep_reporting(
     grid: &Grid,
     sink: &Sink,
@@ -37,7 +42,7 @@ pub(super) async fn keep_reporting(
 /// The least time between two reports.
 fn interval(policy: Policy) -> Duration {
     match policy {
-        // The catalog has the only copy, so this bounds the changes that repeat.
+        // The catalog has the only copy, so this bounds the changes that repeat after a failure.
         Policy { stores_checkpoint: false, .. } => Duration::from_secs(1),
         // Each commit is a file, and the next task searches on from the last one reported.
         Policy { commits_empty: false, .. } => Duration::ZERO,

@@ -1,8 +1,12 @@
-//! Sends the rows of a sink's dead letters again, as they are now.
+//! Retries the dead letters of a sink, the changes that it has given up, by sending their rows again as they
+//! are now.
 //!
-//! The running task reads them between two batches, so none is older than what the target has. It writes each
-//! once its stream has reached the row's version, so no older change follows. If the stream brings the row
-//! first, that change stands in for it.
+//! A retry posts a *page* of letters to the [`Mailbox`] of the running task, which writes their rows among
+//! its ordinary changes. A retried row must not overtake those, nor be overtaken by them:
+//!
+//! - The task reads the rows from the map between two batches, so none is older than what the target has.
+//! - It writes a row once its stream of changes has reached the row's version, so no older change follows.
+//! - If the stream brings the row first, that change stands in for the retry.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -34,9 +38,11 @@ pub(crate) struct Mailbox {
     arrival: Notify,
 }
 
+/// Some letters of a retry, with the channel for their outcomes.
 #[derive(Debug)]
 pub(super) struct Page {
     letters: Arc<[Letter]>,
+    /// Whether the user has given `--force`, which also sends the rows that would be held back.
     force: bool,
     reply: oneshot::Sender<Outcomes>,
 }
@@ -50,7 +56,8 @@ impl Mailbox {
         })
     }
 
-    /// Posts the page again whenever a task drops it, by a restart or an overrun.
+    /// Posts a page, and waits for its outcomes. It posts the page again whenever a task drops it, because of
+    /// a restart or a snapshot.
     async fn post(&self, letters: Arc<[Letter]>, force: bool) -> Outcomes {
         loop {
             let (reply, outcomes) = oneshot::channel();
@@ -66,6 +73,7 @@ impl Mailbox {
         self.arrival.notified().await;
     }
 
+    /// Takes the posted page, unless its sender has stopped waiting.
     pub(super) fn take(&self) -> Option<Page> {
         self.page.lock().take().filter(|page| !page.reply.is_closed())
     }
@@ -75,9 +83,12 @@ impl Mailbox {
 pub(super) struct Resend {
     /// The id of each letter, with its row. The letters of one row share its outcome.
     letters: Vec<(Key, Vec<u8>)>,
+    /// The changes that wait for the stream to reach their version.
     waiting: BTreeMap<Vec<u8>, Change>,
+    /// The outcomes of the rows that were not sent, or that the target has refused.
     unsent: BTreeMap<Vec<u8>, Outcome>,
-    /// Whether a snapshot has begun, which would not tell of the removal of a waiting row.
+    /// Whether a snapshot has begun. It would not report the removal of a waiting row, so the page is
+    /// dropped.
     is_overrun: bool,
     reply: oneshot::Sender<Outcomes>,
 }
@@ -97,22 +108,29 @@ impl Resend {
             is_overrun: false,
             reply,
         };
+
         let mut refused = BTreeMap::new();
         for letter in letters.iter() {
             let Refused { key, row } = codec::decode(&letter.envelope.context)?;
             refused.insert(Key::from_packed(&key)?, row);
             resend.letters.push((letter.id.clone(), key));
         }
+
         let map = &sink.map.map;
-        let keys = Vec::from_iter(refused.keys().cloned());
+        let keys: Vec<Key> = refused.keys().cloned().collect();
         let rows = calls::read(grid, map.id, &keys).await?;
         let filter = RowFilter::compile(map, sink.entry.spec.condition.as_deref())?;
+
         for ((key, former), stored) in refused.into_iter().zip(rows) {
-            if let Some((schema, row)) = map.schema().zip(stored.as_ref()) {
-                // A row of a newer schema needs a new task.
+            if let Some(schema) = map.schema()
+                && let Some(row) = &stored
+            {
+                // This fails for a row of a newer schema, which needs a new task.
                 RowRef::trusted(schema, row.value())?;
             }
+
             match choose(sink, &filter, stored, former, force) {
+                // Rows with different keys share one row of the target, which may hold a later one by now.
                 Ok((Op::Snapshot, _)) if rivals == Some(Rivals::Distinct) && !force => {
                     resend.unsent.insert(key.packed().to_vec(), held_for_rival(&sink.entry.connector.name));
                 }
@@ -127,12 +145,15 @@ impl Resend {
                     };
                     resend.waiting.insert(key.packed().to_vec(), change);
                 }
-                Err(outcome) => drop(resend.unsent.insert(key.packed().to_vec(), outcome)),
+                Err(outcome) => {
+                    resend.unsent.insert(key.packed().to_vec(), outcome);
+                }
             }
         }
         Ok(resend)
     }
 
+    /// Whether the page is still valid, and the retry still waits for it.
     pub(super) fn is_wanted(&self) -> bool {
         !self.is_overrun && !self.reply.is_closed()
     }
@@ -141,10 +162,11 @@ impl Resend {
         !self.waiting.is_empty()
     }
 
-    /// Drops the rows that a batch of the stream has in the same or a later state. If that is refused, it
-    /// gets its own letter.
+    /// Drops the waiting rows that a batch of the stream has in the same or a later state. If the target
+    /// refuses that change, it gets a letter of its own.
     pub(super) fn follow(&mut self, batch: &Batch) {
         for item in &batch.items {
+            // Every other item belongs to a snapshot.
             let Item::Change(Change { row, position: Some(position), .. }) = item else {
                 self.is_overrun = true;
                 return;
@@ -155,8 +177,9 @@ impl Resend {
         }
     }
 
-    /// Takes the changes that the stream has `reached`, in the order of their versions. A removal has no
-    /// version of its own, and waits until the stream has no backlog.
+    /// Takes the changes whose version the stream has `reached` in their partition, in the order of their
+    /// versions. A removal has no version of its own, and waits until the stream has no backlog
+    /// (`is_drained`).
     pub(super) fn take_due(
         &mut self,
         reached: impl Fn(PartitionId) -> Option<Seq>,
@@ -166,21 +189,20 @@ impl Resend {
             reached(change.partition) >= Some(Seq(change.version.0))
                 && (is_drained || change.op != Op::Delete)
         };
-        let mut due =
-            Vec::from_iter(self.waiting.extract_if(.., |_, change| is_due(change)).map(|(_, change)| change));
+        let mut due: Vec<Change> =
+            self.waiting.extract_if(.., |_, change| is_due(change)).map(|(_, change)| change).collect();
         due.sort_by_key(|change| change.version.0);
         due
     }
 
+    /// Records the rows that the target has refused again.
     pub(super) fn reject(&mut self, rejected: Vec<Rejected>) {
-        self.unsent.extend(
-            rejected
-                .into_iter()
-                .map(|Rejected { change, error }| (change.row.key().to_vec(), Outcome::Failed(error))),
-        );
+        for Rejected { change, error } in rejected {
+            self.unsent.insert(change.row.key().to_vec(), Outcome::Failed(error));
+        }
     }
 
-    /// Replies, after the commit.
+    /// Replies with the outcome of each letter. Call it only after the rows are committed.
     pub(super) fn finish(self) {
         let outcomes = self
             .letters
@@ -200,8 +222,8 @@ fn held_for_rival(name: &str) -> Outcome {
     )
 }
 
-/// The change that brings the target up to date, given the row in the map and in its letter; or the outcome
-/// if there is none.
+/// Chooses the change that brings the target up to date. `present` is the row in the map, and `former` the
+/// copy in its letter. If there is nothing to send, the error is the letter's outcome.
 fn choose(
     sink: &SinkDefinition,
     filter: &RowFilter,
@@ -211,6 +233,7 @@ fn choose(
 ) -> std::result::Result<(Op, Record), Outcome> {
     let name = &sink.entry.connector.name;
     let deletes = sink.entry.spec.removals == Removals::Delete;
+
     let row = match (present, former) {
         (Some(row), _) => row,
         (None, Some(row)) if deletes => return Ok((Op::Delete, row)),
@@ -226,6 +249,7 @@ fn choose(
             return Err(Outcome::Failed(error.hint("correct the target yourself, and remove the letter")));
         }
     };
+
     match filter.matches(&row, &StepBudget::for_row()) {
         Ok(true) => Ok((Op::Snapshot, row)),
         Ok(false) if deletes => Ok((Op::Delete, row)),

@@ -1,4 +1,9 @@
-//! The interface between the task of a sink and the system that it writes to.
+//! The interface between the task of a sink and its *target*, the external system that it writes a map's
+//! changes to.
+//!
+//! The task decides what to write and when to commit. A [`Target`] commits the rows together with a
+//! *checkpoint*, the sink's position in the changes, from which the next task resumes. It also *fences*
+//! earlier tasks, so that one that was replaced but still runs cannot commit.
 
 use std::time::Duration;
 
@@ -15,11 +20,11 @@ use crate::fault::Fallible;
 /// [`write`](Self::write)s before each [`commit`](Self::commit). After an error it drops the target, and
 /// connects again. Dropping it, at any `await`, gives up what is not committed.
 pub(crate) trait Target: Send {
-    /// When to commit.
+    /// The rules for when to commit, and for where the checkpoint is kept.
     fn policy(&self) -> Policy;
 
-    /// The rows of the map that overwrite each other in the target, in the order in which they happen to be
-    /// written.
+    /// The kind of rows of the map, if any, that share a key of the target, and so overwrite each other in
+    /// whatever order they happen to be written.
     fn rivals(&self) -> Option<Rivals> {
         None
     }
@@ -42,8 +47,8 @@ pub(crate) trait Target: Send {
         Box::pin(async { Ok(()) })
     }
 
-    /// The last committed checkpoint, of whatever generation; none if there is none. `reported` is the
-    /// catalog's, from which a target may begin its search.
+    /// The last committed checkpoint, if any, even one from before a reset of the sink. `reported` is the
+    /// catalog's copy, from which a target may begin its search.
     fn read_checkpoint<'a>(
         &'a mut self,
         reported: Option<&'a Checkpoint>,
@@ -77,15 +82,15 @@ pub(crate) enum Rivals {
 /// The times at which a sink commits, and the place of its checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    /// It commits once the uncommitted rows have so many bytes.
+    /// The sink commits once the uncommitted rows have this many bytes.
     pub(crate) max_bytes: usize,
-    /// It commits once the first uncommitted row has waited so long.
+    /// The sink commits once the first uncommitted row has waited this long.
     pub(crate) max_age: Duration,
     /// Whether [`Target::commit`] stores the checkpoint. If not, it only waits for acknowledgements, the
     /// checkpoint goes to the catalog afterwards, and `read_checkpoint` returns the reported one.
     pub(crate) stores_checkpoint: bool,
-    /// Whether it can commit a checkpoint without rows. If not, the catalog takes a later token for the last
-    /// sequence number.
+    /// Whether the target can commit a checkpoint without rows. If not, an idle sink stores its later
+    /// position in the catalog, under the sequence number of the last commit.
     pub(crate) commits_empty: bool,
     /// Whether a stale task stays fenced. Files fence it only until someone moves them away, so the task
     /// checks its assignment before each commit.
@@ -97,11 +102,11 @@ pub(crate) struct Policy {
 pub(crate) enum Item {
     /// The change of a row.
     Change(Change),
-    /// A snapshot of this partition follows, the first or after an overrun. It may begin again before it
-    /// ends.
+    /// A snapshot of this partition follows: the first one, or one that replaces changes that the sink has
+    /// missed (an *overrun*). It may begin again before it ends.
     SnapshotBegin(#[cfg_attr(not(feature = "postgres"), expect(dead_code))] PartitionId),
-    /// All snapshots that have begun, in this task or an earlier one, are complete. A mirror drops the rows
-    /// that they lacked.
+    /// All snapshots that have begun, in this task or an earlier one, are complete. A target that mirrors the
+    /// map now deletes the rows that they lacked.
     SnapshotEnd,
 }
 
@@ -141,11 +146,11 @@ impl Change {
 pub(crate) enum Op {
     /// The row of a snapshot.
     Snapshot,
-    /// The row has entered the condition.
+    /// The row has begun to match the sink's `where`, or is new.
     Insert,
-    /// It has changed within the condition.
+    /// The row has changed, and still matches.
     Update,
-    /// It has left the condition, or is gone.
+    /// The row no longer matches, or is gone.
     Delete,
 }
 

@@ -1,4 +1,9 @@
-//! Moves changes from a subscription to a target, as a [`SinkWriter`] decides.
+//! The main loop of a sink, which moves changes from a subscription to a [`Target`].
+//!
+//! Each round writes a batch of changes, writes the retried dead letters that are due, commits if it is time,
+//! and reads the next batch. The [`SinkWriter`], a state machine without I/O, decides when to commit and with
+//! which checkpoint. This file performs the I/O, and keeps the sink's status up to date: its lag, its errors
+//! and its warnings.
 
 use std::ops::ControlFlow;
 
@@ -32,7 +37,7 @@ use crate::{
 /// The interval at which a task without a lease checks for one.
 const LEASE_POLL_US: u64 = 50_000;
 
-/// A sink that has resumed.
+/// A sink that has connected to its target, and has subscribed from its checkpoint on.
 pub(super) struct Task<'a> {
     pub(super) grid: &'a Grid,
     pub(super) definition: &'a SinkDefinition,
@@ -41,35 +46,42 @@ pub(super) struct Task<'a> {
     pub(super) subscription: Subscription,
     pub(super) backlog: Backlog,
     pub(super) writer: SinkWriter,
+    /// Keeps the old version of a row whose affinity has changed from overwriting the new one.
     pub(super) arbiter: Arbiter,
     pub(super) dead_letters: DeadLetters,
+    /// The latest checkpoint, which is reported to the catalog in the background.
     pub(super) reports: watch::Sender<Option<Checkpoint>>,
 }
 
 impl Task<'_> {
-    /// Returns `Ok` at a row of a newer schema, which needs a new definition.
+    /// Runs until an error. Returns `Ok` at a row of a newer schema, which needs a new definition.
     pub(super) async fn run(mut self) -> Fallible<()> {
         let mut batch = Batch::default();
         for partition in self.subscription.in_snapshot() {
             self.writer.snapshot_begun();
             batch.items.push(Item::SnapshotBegin(partition));
         }
+
         // After a failed write or commit, the first rows do not wait for `max_age` again.
         let mut is_overdue = self.status.observed().stall.is_some();
         let mut resend: Option<Resend> = None;
         loop {
+            // Only the first batch with rows uses up `is_overdue`.
             let is_urgent = batch.rows > 0 && std::mem::take(&mut is_overdue);
             let is_drained = self.backlog.is_drained(self.grid.mono_us());
             if let Some(resend) = &mut resend {
                 resend.follow(&batch);
             }
+
             // Every notice that was read is written before a commit, so the token covers exactly the rows.
             self.write(batch).await?;
             resend = self.resend(resend, is_drained).await?;
+
             self.writer.follow_purge(self.grid.pending_purge_grace_us());
             if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;
             }
+
             match self.read().await? {
                 ControlFlow::Continue(next) => batch = next,
                 ControlFlow::Break(()) => return Ok(()),
@@ -77,10 +89,12 @@ impl Task<'_> {
         }
     }
 
-    /// Waits for a notice, at most until the next commit, and gathers those that are ready.
+    /// Waits for a notice, at most until the next commit is due, and gathers those that are ready into a
+    /// batch. Returns `Break` at a row of a newer schema.
     async fn read(&mut self) -> Fallible<ControlFlow<(), Batch>> {
-        // A target may never wait, and the lag and the reports need their turn.
+        // A target may never have to wait. Without this yield, the lag and the reports would then be starved.
         tokio::task::yield_now().await;
+
         let mut batch = Batch::default();
         let mut overruns = self.subscription.overruns();
         let due_us = self.writer.commit_due_us().min(self.grid.mono_us() + QUIET_US);
@@ -90,6 +104,7 @@ impl Task<'_> {
             () = self.grid.sleep_until(due_us) => None,
             () = self.status.retries.mailbox.arrived() => None,
         };
+
         while let Some(notice) = next {
             match notice? {
                 Notice::Events { events, .. } if !self.can_read(&events) => {
@@ -97,7 +112,11 @@ impl Task<'_> {
                 }
                 Notice::Events { partition, events, .. } => batch.add(partition, events),
                 Notice::Overrun { partition } => {
-                    if std::mem::replace(&mut overruns, self.subscription.overruns()) < overruns {
+                    // The notice also comes when an unfinished snapshot begins again. The count rises only if
+                    // the partition has really missed changes.
+                    let earlier_overruns = overruns;
+                    overruns = self.subscription.overruns();
+                    if overruns > earlier_overruns {
                         self.overrun(partition)?;
                     }
                     self.writer.snapshot_begun();
@@ -137,13 +156,14 @@ impl Task<'_> {
         ))
     }
 
+    /// Whether the schema of this task's definition can read the rows of all events.
     fn can_read(&self, events: &[Event]) -> bool {
-        let schema = self.definition.map.map.schema();
-        schema.is_none_or(|schema| {
-            events.iter().all(|event| RowRef::trusted(schema, event.row.value()).is_ok())
-        })
+        let Some(schema) = self.definition.map.map.schema() else { return true };
+        events.iter().all(|event| RowRef::trusted(schema, event.row.value()).is_ok())
     }
 
+    /// Counts an overrun: changes of a partition have left its log before the sink read them. Fails unless
+    /// the sink may write a snapshot instead.
     fn overrun(&self, partition: PartitionId) -> Fallible<()> {
         let connector = &self.definition.entry.connector.name;
         self.status.update(|observed| observed.overruns += 1);
@@ -151,46 +171,54 @@ impl Task<'_> {
             tracing::warn!(connector, %partition, "a sink has missed changes, and writes a snapshot instead");
             return Ok(());
         }
+
         Err(Fault::Fatal(
             Error::conflict(format!(
                 "overrun: changes of partition {partition} left the log before the sink read them"
             ))
             .hint(format!(
                 "`embergrid connector resume {connector} --skip` writes the present rows instead; raise \
-                     `storage.retain_bytes`, and for erasures `storage.purge_grace_s`, to outlast longer outages"
+                 `storage.retain_bytes`, and for erasures `storage.purge_grace_s`, to outlast longer \
+                 outages"
             )),
         ))
     }
 
+    /// Writes a batch without committing it. Refused changes are stored as dead letters at once, so they are
+    /// never lost to a later commit.
     async fn write(&mut self, Batch { mut items, failed, rows, bytes, .. }: Batch) -> Fallible<()> {
         self.store_dead_letters(&failed).await?;
         if items.is_empty() {
             return Ok(());
         }
+
         let read_us = self.grid.mono_us();
-        if let Some(stored) =
-            self.target.stored_rivals(&items).await.inspect_err(|fault| self.stall(fault))?
-        {
+        let rivals = self.target.stored_rivals(&items).await.inspect_err(|fault| self.stall(fault))?;
+        if let Some(stored) = rivals {
             self.arbiter.drop_outdated(self.grid, self.definition.map.map.id, &mut items, stored).await?;
         }
+
         let rejected = self.target.write(items).await.inspect_err(|fault| self.stall(fault))?;
         self.store_dead_letters(&rejected).await?;
         self.writer.written(rows.saturating_sub(rejected.len() as u64), bytes, read_us);
         Ok(())
     }
 
-    /// Takes up a page of a retry, and writes its rows that are due. Returns the page until all of it is
-    /// committed.
+    /// Continues the page of retried dead letters that is `under_way`, or takes up a new one, and writes its
+    /// rows that are due. Returns the page until all of it is committed.
     async fn resend(&mut self, under_way: Option<Resend>, is_drained: bool) -> Fallible<Option<Resend>> {
         let mut resend = match under_way.filter(Resend::is_wanted) {
             Some(resend) => resend,
-            None if self.subscription.in_snapshot().next().is_none()
-                && let Some(page) = self.status.retries.mailbox.take() =>
-            {
+            None => {
+                // A snapshot would not report the removal of a waiting row, so no page begins during one.
+                if self.subscription.in_snapshot().next().is_some() {
+                    return Ok(None);
+                }
+                let Some(page) = self.status.retries.mailbox.take() else { return Ok(None) };
                 Resend::begin(self.grid, self.definition, self.target.rivals(), page).await?
             }
-            None => return Ok(None),
         };
+
         let due = resend.take_due(|partition| self.subscription.reached(partition), is_drained);
         if !due.is_empty() {
             let rows = due.len();
@@ -200,6 +228,7 @@ impl Task<'_> {
             self.writer.written(rows.saturating_sub(rejected.len()) as u64, bytes, self.grid.mono_us());
             resend.reject(rejected);
         }
+
         if resend.is_waiting() {
             return Ok(Some(resend));
         }
@@ -209,26 +238,33 @@ impl Task<'_> {
     }
 
     async fn store_dead_letters(&mut self, rejected: &[Rejected]) -> Fallible<()> {
-        let letters = rejected.iter().map(|one| dead_letter(&self.definition.map.map, one)).collect();
+        let map = &self.definition.map.map;
+        let letters = rejected.iter().map(|rejection| dead_letter(map, rejection)).collect();
         self.dead_letters.store(letters).await
     }
 
+    /// Commits the written rows with the subscription's present token, and updates the status.
     async fn commit(&mut self) -> Fallible<()> {
         let commit = self.writer.begin_commit(self.subscription.partial_token(), self.grid.mono_us());
         self.publish_lag();
+
         if let Commit::Target(next) = &commit {
             if !self.target.policy().is_fencing_durable {
                 self.confirm_assignment().await?;
             }
             self.target.commit(self.writer.stored(), next).await.inspect_err(|fault| self.stall(fault))?;
         }
+
         let Committed { rows, report } = self.writer.end_commit(commit, self.grid.mono_us());
         self.publish_lag();
         if rows > 0 {
-            self.status
-                .update(|observed| (observed.records, observed.stall) = (observed.records + rows, None));
+            self.status.update(|observed| {
+                observed.records += rows;
+                observed.stall = None;
+            });
             self.status.connected();
         }
+
         self.status.warn(WarningKind::MovedRows, self.warning_of_moves().map(str::to_owned));
         self.status.warn(WarningKind::StaleRows, self.warning_of_stale_rows());
         if report.is_some() {
@@ -238,33 +274,44 @@ impl Task<'_> {
     }
 
     fn warning_of_stale_rows(&self) -> Option<String> {
+        if !self.target.has_stale_rows() {
+            return None;
+        }
         let name = &self.definition.entry.connector.name;
-        self.target.has_stale_rows().then(|| {
-            format!(
-                "after an overrun the table may have kept removed rows, because its key or affinity is no column of type text: \
-                 `embergrid connector reset {name} --to earliest` deletes them"
-            )
-        })
+        Some(format!(
+            "after an overrun the table may have kept removed rows, because its key or affinity is no \
+             column of type text: `embergrid connector reset {name} --to earliest` deletes them"
+        ))
     }
 
     /// The warning of a target that may have the wrong version of a row whose affinity has changed.
     fn warning_of_moves(&self) -> Option<&'static str> {
         if !self.arbiter.duplicates.is_empty() {
             return Some(
-                "the map has had rows that differ only in their affinity, and the table keeps one of them or none: \
-                 remove the outdated ones or add the affinity to the table's key, and reset the sink",
+                "the map has had rows that differ only in their affinity, and the table keeps one of them \
+                 or none: remove the outdated ones or add the affinity to the table's key, and reset the \
+                 sink",
             );
         }
-        self.target.rivals().filter(|rivals| *rivals == Rivals::Moved)?;
+        if self.target.rivals() != Some(Rivals::Moved) {
+            return None;
+        }
+
+        // A source that reads the changes of a database moves a row when the column of its affinity is
+        // updated.
         let catalog = self.grid.catalog();
         let map = self.definition.map.map.id;
         let mut sources = catalog.sources().values().filter(|source| source.connector.map == map);
         let may_move = sources.any(|source| source.spec.table.is_some() || source.spec.envelope.is_some());
-        may_move.then_some("the target's key lacks the map's affinity, so a row whose affinity a source changes may end up outdated or \
-             missing there: add the affinity to a topic's `key`, or to a table as a column of type text")
+        may_move.then_some(
+            "the target's key lacks the map's affinity, so a row whose affinity a source changes may end \
+             up outdated or missing there: add the affinity to a topic's `key`, or to a table as a column \
+             of type text",
+        )
     }
 
-    /// Fails if another node may have taken over.
+    /// Fails if another node may have taken over the sink. It is needed for a target whose fencing does not
+    /// last, such as a directory of files.
     async fn confirm_assignment(&mut self) -> Fallible<()> {
         // The lease of a busy node lapses briefly. To fail then would discard all rows of the file.
         while !self.grid.holds_lease() {
@@ -276,8 +323,8 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// Shows the error until rows commit or none are waiting: a target may accept every connection and no
-    /// write.
+    /// Shows a transient error in the status until rows commit, or none are waiting. A new connection does
+    /// not clear it, since a target may accept every connection and no write.
     fn stall(&self, fault: &Fault) {
         if let Fault::Transient(error) = fault {
             self.status.update(|observed| observed.stall = Some(error.clone()));

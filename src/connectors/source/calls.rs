@@ -1,4 +1,8 @@
-//! The calls of a source to the primaries of partitions: for their watermarks, and with its records.
+//! The two calls from a source to the primaries of partitions, with both their sending and their answering
+//! side.
+//!
+//! One call reads the *watermarks* of a split (a file, a topic partition): the last offset that each
+//! partition has applied, after which the source resumes. The other delivers batches of records.
 
 use std::time::Duration;
 
@@ -15,9 +19,10 @@ const INGEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Batches for partitions that one node leads.
 pub(super) type Batches = Vec<(PartitionId, SourceBatch)>;
 
+/// Delivers batches of records to the node that leads their partitions.
 #[derive(Serialize, Deserialize)]
 struct Ingest {
-    /// The catalog version that the sender knows.
+    /// The catalog version that the sender knows. The receiver catches up with it first.
     catalog: CatalogVersion,
     batches: Batches,
 }
@@ -60,16 +65,19 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
     });
 }
 
-/// The committed watermark of a split that begins at `start`, by partition.
+/// Reads each partition's committed watermark of a split. A partition that has applied nothing gives `start`,
+/// the offset at which the split begins.
 pub(super) async fn watermarks(grid: &Grid, split: SplitId, start: Offset) -> Result<Box<[Offset]>> {
     let mut watermarks = vec![start; usize::from(grid.partition_count())];
-    let take =
-        |partition: PartitionId, stored: Offset| watermarks[usize::from(partition.0)] = stored.max(start);
-    gather(grid, &ReadWatermark(split), grid.partitions(), take).await?;
+    let store = |partition: PartitionId, stored: Offset| {
+        watermarks[usize::from(partition.0)] = stored.max(start);
+    };
+    gather(grid, &ReadWatermark(split), grid.partitions(), store).await?;
     Ok(watermarks.into())
 }
 
-/// Sends batches to the node of their primaries, and returns a reply for each.
+/// Sends batches to the node of their primaries, and returns a reply for each. `node` is `None` for
+/// partitions without a primary.
 pub(super) async fn ingest(
     grid: Grid,
     node: Option<NodeId>,
@@ -83,12 +91,14 @@ pub(super) async fn ingest(
         }
         None => Err(Error::unavailable("a partition has no primary").hint("see `embergrid cluster status`")),
     };
+
     let error = match replies {
         Ok(replies) if replies.len() == partitions.len() => {
             return partitions.into_iter().zip(replies).collect();
         }
         Ok(_) => Error::unavailable("the reply of another node does not match the request"),
-        // The failure of a call must not pass for the refusal of a record.
+        // Every failure of the call becomes `unavailable`, so that it is retried. With its own class, it
+        // could pass for the refusal of a record, which would become a dead letter.
         Err(error) => Error { hint: error.hint, ..Error::unavailable(error.message) },
     };
     partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect()

@@ -1,7 +1,10 @@
-//! The part of a record that its dead letter keeps beside its bytes, so that it can be decoded again.
+//! The metadata that is needed to decode a record again, such as its Kafka headers or the CSV header of its
+//! file.
 //!
-//! Every record carries it until its commit, so it is moved or shared wherever the reader has it already.
-//! Only a letter encodes it.
+//! A record that cannot be written becomes a *dead letter*, which a user can retry later. The letter keeps
+//! this [`Context`] beside the record's bytes. Any record may still be refused until it is committed, so
+//! every record carries its context. To keep that cheap, the context is moved or shared from what the reader
+//! has already, and is serialized only for a letter.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{decode::Headers, files::Object};
 
-/// The metadata of a record. All builds have all variants, so they agree on the encoding.
+/// The metadata of a record. No variant depends on a cargo feature, so that all builds agree on the encoding.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Context {
     /// The record was not read in full, or cannot become a letter.
@@ -33,8 +36,8 @@ pub(crate) enum Context {
         file: Arc<TextFile>,
         end: u64,
     },
-    /// The row with this number, from 1. It is read from its file again, since a mended source may read other
-    /// columns.
+    /// The row with this number, from 1, in the file with this version and id. A retry reads it from the file
+    /// again, since a corrected source may read other columns.
     Parquet {
         file: Arc<(Object, String)>,
         number: u64,
@@ -77,7 +80,7 @@ pub(crate) enum Operation {
 }
 
 impl Context {
-    /// The bytes that it does not share with other records.
+    /// The number of bytes that the context does not share with other records.
     pub(super) fn size(&self) -> usize {
         match self {
             Context::Kafka { key, headers, .. } => key.as_ref().map_or(0, |key| key.len()) + headers.0.len(),
@@ -87,7 +90,7 @@ impl Context {
         }
     }
 
-    /// Whether a retry decodes the letter's `record`. Otherwise that only shows the row.
+    /// Whether a retry decodes the letter's `record`. If not, `record` only shows the row to the user.
     pub(super) fn needs_record(&self) -> bool {
         !matches!(self, Context::Parquet { .. } | Context::Postgres { .. })
     }
@@ -101,8 +104,8 @@ pub(super) struct Original {
 }
 
 impl Original {
-    /// The id for the letter of a snapshot's row. It depends on the row alone, so that each resync does not
-    /// store it again.
+    /// The id for the dead letter of a row in a PostgreSQL snapshot, or `None` for any other record. It
+    /// depends on the row alone, so that reading the table again does not store a second letter.
     pub(super) fn snapshot_id(&self) -> Option<String> {
         let Context::Postgres { columns, offset: None, .. } = &self.context else { return None };
         Some(format!("{:016x}{:016x}", xxh3_64(&columns.0), xxh3_64(&self.record)))

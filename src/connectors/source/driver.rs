@@ -1,4 +1,13 @@
-//! Drives a [`SourceReader`]: sends its batches, and stores its dead letters.
+//! The task that sends the records of a source to their partitions.
+//!
+//! The decisions are made by a [`SourceReader`], a state machine without I/O: it queues records by partition,
+//! forms batches, and retries them. The writers of the source's splits (its files or topic partitions) push
+//! records into it. [`Driver::run`] does the I/O: it sends the batches to the nodes of their primaries, and
+//! hands the replies back.
+//!
+//! A record that cannot be decoded, or that its partition refuses, becomes a *dead letter*, a row in a map of
+//! its own. The driver stores those too. Writers wait while too many bytes of records or letters are
+//! uncommitted, which is the source's backpressure.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -54,15 +63,18 @@ pub(super) struct Driver {
     /// Wakes the writers when records or letters are committed.
     pub(super) committed: Notify,
     pub(super) status: Arc<TaskStatus>,
-    /// Whether splits are read side by side into a map whose events have an order.
+    /// Whether the status samples the splits in which each entity appears. That matters if splits are read
+    /// side by side, without a merge, into a map whose events have an order.
     pub(super) samples_entities: bool,
     pub(super) map: Arc<MapView>,
     dead_letters: DeadLetters,
 }
 
+/// The mutable part of a [`Driver`].
 pub(super) struct State {
     pub(super) reader: SourceReader<Original>,
     pub(super) rate: Option<RateLimit>,
+    /// The names of the open splits, for dead letters.
     pub(super) names: BTreeMap<SplitId, String>,
     /// Whether the minor part of an offset is a checksum, which tells a user nothing.
     hides_minor: bool,
@@ -70,8 +82,9 @@ pub(super) struct State {
     letters: Vec<(SplitId, Offset, DeadLetter)>,
     /// The bytes of the letters that are not committed.
     letter_bytes: usize,
-    /// Set once the map of dead letters is full. The source takes no further record, and fails when the
-    /// watermarks have passed those that it has: else it would meet the same ones after every resume.
+    /// Set once the map of dead letters is full. The source then takes no further record. It fails only when
+    /// the partitions' watermarks (their applied offsets) have passed the records that it has taken.
+    /// Otherwise it would meet the same ones after every resume.
     failure: Option<Error>,
 }
 
@@ -83,9 +96,11 @@ impl State {
 
     /// The failure, once all records and letters are committed.
     fn due_failure(&self) -> Option<Error> {
-        self.failure.clone().filter(|_| self.reader.bytes() + self.letter_bytes == 0)
+        let is_drained = self.reader.bytes() + self.letter_bytes == 0;
+        if is_drained { self.failure.clone() } else { None }
     }
 
+    /// Queues a dead letter, which the sending task then stores.
     pub(super) fn add_letter(
         &mut self,
         id: String,
@@ -151,7 +166,8 @@ impl Driver {
         }
     }
 
-    /// Returns `Ok` if a partition has lost records, which a new reader sends again.
+    /// Sends batches and stores dead letters until the source has to stop. Returns `Ok` if a partition has
+    /// lost records: the source then starts again, and a new reader sends them again.
     pub(super) async fn run(self: Arc<Self>) -> Fallible<()> {
         let mut calls: FuturesUnordered<BoxFuture<'static, Replies>> = FuturesUnordered::new();
         let mut storing = None;
@@ -159,29 +175,41 @@ impl Driver {
         let mut failure = None;
         loop {
             let now_us = self.grid.mono_us();
+
+            // A partition that gets no records would keep an old watermark, so the reader regularly sends it
+            // a batch that only advances the watermark. That is also done at once before the source fails.
             if failure.is_none()
                 && let Some(due) = self.state.lock().due_failure()
             {
-                (failure, catch_up_us) = (Some(due), now_us);
+                failure = Some(due);
+                catch_up_us = now_us;
             }
             if catch_up_us <= now_us {
                 self.state.lock().reader.catch_up(now_us);
                 catch_up_us = now_us + SourceReader::CATCH_UP_US;
             }
-            while calls.len() < MAX_CALLS
-                && let Some(round) = Some(self.next_round(now_us)).filter(|round| !round.is_empty())
-            {
-                calls.extend(
-                    round
-                        .into_iter()
-                        .map(|(node, batches)| calls::ingest(self.grid.clone(), node, batches).boxed()),
-                );
+
+            while calls.len() < MAX_CALLS {
+                let round = self.next_round(now_us);
+                if round.is_empty() {
+                    break;
+                }
+                for (node, batches) in round {
+                    calls.push(calls::ingest(self.grid.clone(), node, batches).boxed());
+                }
             }
-            storing = storing.or_else(|| self.store_letters());
-            let retry_us = self.state.lock().reader.next_deadline_us().filter(|_| calls.len() < MAX_CALLS);
-            if let Some(failure) = failure.take_if(|_| calls.is_empty() && retry_us.is_none()) {
+            if storing.is_none() {
+                storing = self.store_letters();
+            }
+
+            // While no further call may start, waking up for a retry would only spin.
+            let retry_us =
+                if calls.len() < MAX_CALLS { self.state.lock().reader.next_deadline_us() } else { None };
+            let is_idle = calls.is_empty() && retry_us.is_none();
+            if is_idle && let Some(failure) = failure.take() {
                 return Err(Fault::Fatal(failure));
             }
+
             let wake_us = retry_us.map_or(catch_up_us, |retry_us| retry_us.min(catch_up_us));
             tokio::select! {
                 Some(replies) = calls.next() => {
@@ -200,19 +228,22 @@ impl Driver {
         }
     }
 
-    /// The next batches, by the node of their primary.
+    /// Takes the next batches from the reader, up to the limits of one round, and groups them by the node of
+    /// their primary. Each group becomes one call.
     fn next_round(&self, now_us: u64) -> BTreeMap<Option<NodeId>, Batches> {
         let primaries = self.grid.primaries();
         let mut state = self.state.lock();
+        state.reader.set_time(self.grid.now());
+
         let mut round = BTreeMap::<_, Batches>::new();
         let mut records = 0;
         let mut bytes = 0;
-        state.reader.set_time(self.grid.now());
         while records < SourceReader::ROUND_RECORDS
             && bytes < SourceReader::ROUND_BYTES
             && let Some((partition, batch)) = state.reader.next_batch(now_us)
         {
-            (records, bytes) = (records + batch_weight(&batch), bytes + batch_size(&batch));
+            records += batch_weight(&batch);
+            bytes += batch_size(&batch);
             round.entry(primaries.node(partition)).or_default().push((partition, batch));
         }
         round
@@ -230,8 +261,10 @@ impl Driver {
         map.schema().is_some_and(|schema| names.any(|name| schema.column(name) == Some(column)))
     }
 
+    /// Adds what the partitions report about the records to the source's status.
     fn count_effects(&self, replies: &Replies) {
         self.status.update(|observed| {
+            // Records may well lack the field of a column that another source sets, so that gives no warning.
             observed.watch.excuse(|column| self.is_set_by_another(column));
             for (_, reply) in replies {
                 let Ok(BatchReply::Taken { too_late, counts, .. }) = reply else { continue };
@@ -254,25 +287,28 @@ impl Driver {
         });
     }
 
-    /// Returns false if there is a gap.
+    /// Passes the replies of one call to the reader, and makes dead letters of refused records. Returns false
+    /// if there is a gap: a partition has lost records that it had applied.
     fn handle_replies(&self, replies: Replies) -> bool {
         let now_us = self.grid.mono_us();
         let mut state = self.state.lock();
+        self.count_effects(&replies);
+
         let mut applied = 0;
         let mut repeated = 0;
         let mut failure = None;
-        self.count_effects(&replies);
         for (partition, reply) in replies {
             match state.reader.handle_reply(partition, reply, now_us, fastrand::u64(..)) {
                 Progress::Committed { records, repeats } => {
-                    (applied, repeated) = (applied + records, repeated + repeats)
+                    applied += records;
+                    repeated += repeats;
                 }
                 Progress::Retrying(error) => failure = Some(error),
                 Progress::Refused(refused) => {
                     let split = refused.record.split;
                     let offset = refused.record.offset;
                     let id = DeadLetter::id_of_refused(split, offset, partition, self.grid.partition_count());
-                    // The readers of dead letters need no grant on the source's map.
+                    // Dead letters can be read without a grant on the source's map, so the error is redacted.
                     let error = redact_error(refused.error.clone());
                     let original =
                         Original { record: self.shown(&refused), context: refused.payload.context };
@@ -281,67 +317,80 @@ impl Driver {
                 Progress::Gap => return false,
             }
         }
+
         self.status.update(|observed| {
             observed.records += u64::from(applied);
             observed.repeats += u64::from(repeated);
+            // The status shows the latest error for as long as the reader is stalled.
             if failure.is_some() || observed.stall.is_some() {
-                observed.stall = failure.or(observed.stall.take()).filter(|_| state.reader.is_stalled());
+                let latest = failure.or(observed.stall.take());
+                observed.stall = if state.reader.is_stalled() { latest } else { None };
             }
         });
         true
     }
 
-    /// The record for its letter: its bytes, or else its key and row as JSON.
+    /// The `record` of a refused record's dead letter: its original bytes if a retry needs them, and
+    /// otherwise its key and row as JSON.
     fn shown(&self, Refused { record, payload, .. }: &Refused<Original>) -> Bytes {
         if payload.context.needs_record() {
             return payload.record.clone();
         }
+
         let packed = match &record.op {
             RecordOp::Update(patch) => &patch.values[..],
             other => other.row().map_or(&[][..], |row| &row[..]),
         };
-        let mut members = self
-            .map
-            .map
-            .schema()
-            .and_then(|schema| RowRef::trusted(schema, packed).ok())
-            .map(to_json)
-            .unwrap_or_default();
+        let row = self.map.map.schema().and_then(|schema| RowRef::trusted(schema, packed).ok());
+        let mut members = row.map(to_json).unwrap_or_default();
         members.retain(|_, value| !value.is_null());
+
         let key_name = self.map.map.key_name.as_deref().unwrap_or("__key");
         members.insert(key_name.to_owned(), serde_json::to_value(record.key.payload()).unwrap_or_default());
         serde_json::Value::Object(members).to_string().into()
     }
 
-    /// Stores the letters that have come since the last call, if any.
+    /// Takes the queued dead letters, and returns a future that stores them. Returns `None` if there are
+    /// none.
     fn store_letters(&self) -> Option<BoxFuture<'_, Fallible<()>>> {
-        let waiting = std::mem::take(&mut self.state.lock().letters);
-        let bytes: usize = waiting.iter().map(|(.., letter)| letter_size(letter)).sum();
+        let queued = std::mem::take(&mut self.state.lock().letters);
+        if queued.is_empty() {
+            return None;
+        }
+        let bytes: usize = queued.iter().map(|(.., letter)| letter_size(letter)).sum();
         let (records, letters): (Vec<_>, Vec<_>) =
-            waiting.into_iter().map(|(split, offset, letter)| ((split, offset), letter)).unzip();
-        (!letters.is_empty()).then(|| {
-            async move {
-                let refusal = self.dead_letters.refusal().await?;
-                self.dead_letters.put(letters).await?;
-                let mut state = self.state.lock();
-                state.failure = state.failure.take().or(refusal);
-                records.into_iter().for_each(|(split, offset)| state.reader.letter_stored(split, offset));
-                state.letter_bytes -= bytes;
-                Ok(())
+            queued.into_iter().map(|(split, offset, letter)| ((split, offset), letter)).unzip();
+
+        Some(Box::pin(async move {
+            // The letters are stored even if their map is full, so that the watermarks can pass their
+            // records.
+            let refusal = self.dead_letters.refusal().await?;
+            self.dead_letters.put(letters).await?;
+
+            let mut state = self.state.lock();
+            if state.failure.is_none() {
+                state.failure = refusal;
             }
-            .boxed()
-        })
+            for (split, offset) in records {
+                state.reader.letter_stored(split, offset);
+            }
+            state.letter_bytes -= bytes;
+            Ok(())
+        }))
     }
 }
 
-/// The share of a round that a batch takes, in records. A sweep fills its round, so that few partitions scan
-/// in one tick.
+/// The share of a round that a batch takes, in records.
+///
+/// A sweep makes its partition scan for the rows that the upstream table no longer has. It fills its round,
+/// so that few partitions scan at the same time.
 fn batch_weight(batch: &SourceBatch) -> usize {
     let sweeps = batch.records.iter().any(|record| matches!(record.op, RecordOp::Sweep));
     if sweeps { SourceReader::ROUND_RECORDS } else { batch.records.len() }
 }
 
 fn batch_size(batch: &SourceBatch) -> usize {
-    size_of_val(&*batch.ranges)
-        + batch.records.iter().map(|record| record.key.packed().len() + record.op.size()).sum::<usize>()
+    let record_bytes: usize =
+        batch.records.iter().map(|record| record.key.packed().len() + record.op.size()).sum();
+    size_of_val(&*batch.ranges) + record_bytes
 }

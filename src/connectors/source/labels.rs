@@ -1,8 +1,11 @@
-//! Tells the catalog which labels a source maps from columns of its table, so that they belong to it
-//! (protocol rule 97).
+//! Tells the catalog which labels a source maps from columns of its upstream table.
 //!
-//! A label reads the column of its own name unless the spec says otherwise, and only the task finds out
-//! whether the table has one.
+//! A *label* is a column whose value becomes known after the row was scored, such as `is_fraud`. A label that
+//! a source maps belongs to it: the label follows the table, and no other writer may change it (protocol rule
+//! 97).
+//!
+//! The catalog cannot tell this from the spec. A label reads the column of its own name unless the spec says
+//! otherwise, and only the running task finds out whether the table has such a column.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,11 +21,10 @@ impl Driver {
     /// The labels that the latest catalog lists for the source.
     fn reported_labels(&self) -> BTreeSet<String> {
         let catalog = self.grid.catalog();
-        catalog
-            .sources()
-            .get(&self.source.connector.name)
-            .map(|source| source.labels.clone())
-            .unwrap_or_default()
+        match catalog.sources().get(&self.source.connector.name) {
+            Some(source) => source.labels.clone(),
+            None => BTreeSet::new(),
+        }
     }
 
     /// Replaces the labels of the source. The partitions know them when it returns.
@@ -34,10 +36,11 @@ impl Driver {
         self.grid.propose(Command::Connector(ConnectorCommand::Labels(task, labels))).await.map(drop)
     }
 
-    /// Adds the labels whose fields the records in an envelope have had. Nothing else describes their table.
+    /// Adds the labels whose fields have appeared in change records, such as Debezium's. For such a source,
+    /// only the records show which columns the table has.
     ///
-    /// It tries until it succeeds, because a partition that does not know a label as the source's would not
-    /// take it back.
+    /// It retries until it succeeds, because a partition that does not know a label as the source's would
+    /// ignore a record that takes the label back.
     pub(super) async fn report_seen_labels(&self) {
         let map = &self.map.map;
         let Some(schema) = map.schema() else { return };
@@ -45,7 +48,7 @@ impl Driver {
             return;
         }
 
-        let seen = self.watch.seen_columns().into_iter().map(|at| &schema.columns()[at].name);
+        let seen = self.watch.seen_columns().into_iter().map(|index| &schema.columns()[index].name);
         let mut labels = self.reported_labels();
         labels.extend(seen.filter(|name| map.enrichment.labels.contains(name)).cloned());
         while self.report_labels(labels.clone()).await.is_err() {

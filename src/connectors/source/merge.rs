@@ -1,4 +1,9 @@
-//! The handle through which an adapter passes on the records of several splits, merged by event time.
+//! The handle through which a source passes on the records of several splits, merged by event time.
+//!
+//! A *split* is an ordered sequence of records, such as a file or a Kafka partition. Rolling features depend
+//! on the order of events, so no split may run ahead of the others. The state machine [`Merge`] holds the
+//! records and decides when each may pass. [`MergeWriter`] gives it the sort keys, and queues the records
+//! that pass for their partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,8 +22,8 @@ const FLUSH_RECORDS: usize = 1024;
 /// A [`Merge`] in front of the writers of its splits.
 pub(crate) struct MergeWriter {
     driver: Arc<Driver>,
-    /// Each record with its offset. An offset by itself ends a chunk, so that no position passes a held
-    /// record.
+    /// Holds each record with its offset. An offset without a record marks the end of a chunk. It goes
+    /// through the merge too, so that a split's position never advances past a record that is still held.
     merge: Merge<SortKey, (Offset, Option<Item>)>,
     writers: BTreeMap<SplitId, Arc<SplitWriter>>,
     /// The split of the last record that has passed.
@@ -50,8 +55,8 @@ impl MergeWriter {
         self.writers.remove(&id);
     }
 
-    /// Takes all further records of a split up to an offset. They were seen to exist at the monotonic time
-    /// `seen_us`. The split is then [`Tail::Behind`].
+    /// Takes all further records of a split up to the offset `upto`. They were seen to exist at the monotonic
+    /// time `seen_us`. The split is then [`Tail::Behind`]: the merge expects more of it.
     pub(crate) fn push(&mut self, id: SplitId, items: Vec<Item>, upto: Offset, seen_us: u64) {
         let map = &self.driver.map;
         let now = self.driver.grid.time_of_day();
@@ -68,12 +73,10 @@ impl MergeWriter {
                 record: (item.offset, Some(item)),
             }
         };
-        let end = (items.last().is_none_or(|last| last.offset < upto)).then_some(Held {
-            key: None,
-            seen_us,
-            bytes: overhead,
-            record: (upto, None),
-        });
+
+        // A chunk may extend beyond its last record, for example by blank lines.
+        let has_trailer = items.last().is_none_or(|last| last.offset < upto);
+        let end = has_trailer.then_some(Held { key: None, seen_us, bytes: overhead, record: (upto, None) });
         self.merge.push(id, items.into_iter().map(hold).chain(end));
     }
 
@@ -83,24 +86,29 @@ impl MergeWriter {
         loop {
             let mut items = Vec::new();
             let mut ends = Vec::new();
-            for (id, (offset, item)) in std::iter::from_fn(|| self.merge.pop(as_of_us)).take(FLUSH_RECORDS) {
-                match item {
-                    Some(item) => {
-                        self.has_interleaved |= self.last.replace(id) > Some(id);
-                        items.push((id, item));
-                    }
-                    None => ends.extend(self.writers.get(&id).map(|writer| (writer, offset))),
+            for _ in 0..FLUSH_RECORDS {
+                let Some((id, (offset, item))) = self.merge.pop(as_of_us) else { break };
+                if let Some(item) = item {
+                    let previous = self.last.replace(id);
+                    self.has_interleaved |= previous.is_some_and(|previous| previous > id);
+                    items.push((id, item));
+                } else if let Some(writer) = self.writers.get(&id) {
+                    ends.push((writer, offset));
                 }
             }
             if items.is_empty() && ends.is_empty() {
                 return;
             }
+
+            // A split advances to the end of a chunk only after the chunk's records are queued.
             self.driver.send(items.into_iter()).await;
-            ends.into_iter().for_each(|(writer, offset)| writer.advance(offset));
+            for (writer, offset) in ends {
+                writer.advance(offset);
+            }
         }
     }
 
-    /// The key by which a record is merged; none if it is no event.
+    /// The key by which a record is merged, or `None` if it is no event.
     pub(crate) fn sort_key(&self, item: &Item) -> Option<SortKey> {
         sort_key(&self.driver.map, item.write()?, self.driver.grid.time_of_day())
     }
@@ -110,44 +118,45 @@ impl MergeWriter {
         self.merge.held_bytes(id) > 0
     }
 
-    /// See [`Merge::set_tail`].
+    /// Notes whether a split has or may get further records. See [`Merge::set_tail`].
     pub(crate) fn set_tail(&mut self, id: SplitId, tail: Tail) {
         self.merge.set_tail(id, tail);
     }
 
-    /// See [`Merge::set_horizon`].
+    /// Holds back the events after a key. See [`Merge::set_horizon`].
     pub(crate) fn set_horizon(&mut self, horizon: Option<SortKey>) {
         self.merge.set_horizon(horizon);
     }
 
-    /// See [`Merge::is_at_horizon`].
+    /// Whether all events up to the horizon have passed, and a later one waits.
     pub(crate) fn is_at_horizon(&self) -> bool {
         self.merge.is_at_horizon()
     }
 
-    /// See [`Merge::wanted`].
+    /// The splits that must be read before another event can pass.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = SplitId> {
         self.merge.wanted()
     }
 
-    /// See [`Merge::has_capacity`].
+    /// Whether a split may be read further ahead. See [`Merge::has_capacity`].
     #[cfg(feature = "kafka")]
     pub(crate) fn has_capacity(&self, id: SplitId) -> bool {
         self.merge.has_capacity(id)
     }
 
-    /// See [`Merge::chunk_bytes`].
+    /// The number of bytes to read from a split at once.
     pub(crate) fn chunk_bytes(&self) -> usize {
         self.merge.chunk_bytes()
     }
 
-    /// See [`Merge::deadline_us`].
+    /// The time from which the next event may pass. See [`Merge::deadline_us`].
     pub(crate) fn deadline_us(&self) -> Option<u64> {
         self.merge.deadline_us()
     }
 }
 
-/// The sort key of `map load`. An event from the future has none: the map refuses or replaces its time.
+/// The sort key of an event, the same as in `map load`. An event from the future has none, because the map
+/// refuses or replaces its time.
 fn sort_key(map: &MapView, decoded: &Decoded, now: Timestamp) -> Option<SortKey> {
     decoded.op.event_row()?;
     decoded.sort_key(map).filter(|key| !is_future(Timestamp(key.time_us / 1_000), now))

@@ -1,8 +1,14 @@
-//! The part of a source that is the same for all systems.
+//! The part of a source connector that is the same for files, Kafka, PostgreSQL and MQTT.
 //!
-//! An adapter gets a [`SourceTask`]. It finds splits and [changes](SourceTask::change_splits) them in the
-//! catalog, and hands the records of each to a [`SplitWriter`]. Its future is dropped whenever the task has
-//! to start again, at any `await`.
+//! A source reads *splits*: ordered sequences of records, such as a file or a topic partition. Each partition
+//! of the grid stores a *watermark* for each split, the last offset that it has applied, atomically with the
+//! rows. So a record that is read again is skipped, and a source can restart at any time from the least
+//! watermark.
+//!
+//! The *adapter* of an external system gets a [`SourceTask`]. It finds splits and
+//! [changes](SourceTask::change_splits) them in the catalog, and hands the records of each to a
+//! [`SplitWriter`]. A separate task, the `driver`, sends them to their partitions. The adapter's future is
+//! dropped whenever the source has to start again, at any `await`.
 
 mod calls;
 pub(crate) mod context;
@@ -40,7 +46,7 @@ use crate::{
 pub(crate) struct SourceTask {
     /// The source as it was when the attempt began.
     pub(crate) definition: SourceDefinition,
-    /// Whether this node finds the splits. Only a Kafka source has other tasks.
+    /// Whether this is the source's home task, which finds the splits. Only a Kafka source has other tasks.
     #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub(crate) is_home: bool,
     pub(crate) status: Arc<TaskStatus>,
@@ -50,10 +56,10 @@ pub(crate) struct SourceTask {
 
 /// The bounds of a split's watermarks.
 pub(crate) struct Positions {
-    /// The least one among the partitions that have kept theirs. Skip to this offset, or to the first one
-    /// that upstream still has, whichever is later.
+    /// The least watermark among the partitions that have not lost theirs. Skip to this offset, or to the
+    /// first one that the upstream system still has, whichever is later.
     pub(crate) kept: Offset,
-    /// As [`SplitWriter::furthest`].
+    /// The greatest watermark.
     pub(crate) furthest: Offset,
 }
 
@@ -69,18 +75,24 @@ pub(crate) async fn run(
     if catalog.has_lost_watermarks(source) {
         return Err(Fault::Fatal(lost_watermarks(&source.connector.name)));
     }
-    let here =
+
+    // If the splits are spread over the nodes, each node gets a share of `max_rate` in proportion to its
+    // splits.
+    let local_splits =
         source.splits.keys().filter(|split| catalog.split_node(source, **split) == Some(grid.me())).count();
     let share = if definition.connection.spreads_splits() {
-        here.max(1) as f64 / source.splits.len().max(1) as f64
+        local_splits.max(1) as f64 / source.splits.len().max(1) as f64
     } else {
         1.0
     };
     let rate = source.spec.max_rate.map(|rate| RateLimit::new(f64::from(rate) * share));
+
     status.update(|observed| definition.watch = observed.watch.clone());
     let letters = DeadLetters::new(grid, &source.connector, status);
     let driver = Arc::new(Driver::new(grid, &definition, rate, letters, status));
-    // A task of its own, so that records are decoded while partitions take the earlier ones.
+
+    // The driver is a task of its own, so that records are decoded while partitions take the earlier ones.
+    // Dropping the set aborts it.
     let mut sending = tokio::task::JoinSet::from_iter([driver.clone().run()]);
     let task = SourceTask { definition, is_home, status: status.clone(), grid: grid.clone(), driver };
     tokio::select! {
@@ -88,6 +100,7 @@ pub(crate) async fn run(
         Some(ended) = sending.join_next() => match ended.map_err(tokio::task::JoinError::try_into_panic) {
             Ok(ended) => ended,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The driver was cancelled.
             Err(Err(_)) => Ok(()),
         },
     }
@@ -95,12 +108,14 @@ pub(crate) async fn run(
 
 fn lost_watermarks(name: &str) -> Error {
     Error::conflict("partitions have lost their rows, and with them the source's position").hint(format!(
-        "`embergrid connector resume {name}` reads their records again as far as they are kept and their splits are open; with `--skip` it goes on without them"
+        "`embergrid connector resume {name}` reads their records again as far as they are kept and their \
+         splits are open; with `--skip` it goes on without them"
     ))
 }
 
 impl SourceTask {
-    /// The source in the latest catalog, with its present splits, finished files and pending seek.
+    /// The source in the latest catalog, with its present splits, finished files and requested seek. If the
+    /// connector itself has changed meanwhile, it is the source as this attempt knows it.
     pub(crate) fn source(&self) -> Arc<Source> {
         let known = &self.definition.entry;
         let catalog = self.grid.catalog();
@@ -119,9 +134,9 @@ impl SourceTask {
     pub(crate) fn splits(&self) -> Vec<(SplitId, Split)> {
         let catalog = self.grid.catalog();
         let source = self.source();
-        let here =
+        let local_splits =
             source.splits.iter().filter(|(id, _)| catalog.split_node(&source, **id) == Some(self.grid.me()));
-        here.map(|(id, split)| (*id, split.clone())).collect()
+        local_splits.map(|(id, split)| (*id, split.clone())).collect()
     }
 
     /// Changes the splits and ends a seek. Drop the writer of a split before it is closed. Returns the source
@@ -132,18 +147,17 @@ impl SourceTask {
         Ok(self.source())
     }
 
-    /// Starts the replay of the rows that are about to be loaded as history. It waits for
-    /// [`report_filled`](Self::report_filled).
+    /// Starts the job that computes the features of the old rows that are about to be loaded as history. The
+    /// job waits for [`report_filled`](Self::report_filled).
     #[cfg(feature = "postgres")]
     pub(crate) async fn announce_history(&self) -> Result<()> {
         let task = self.definition.entry.connector.task_on(self.grid.me());
-        self.grid
-            .propose(Command::Connector(ConnectorCommand::LoadsHistory(task, self.now())))
-            .await
-            .map(drop)
+        self.grid.propose(Command::Connector(ConnectorCommand::LoadsHistory(task, self.now()))).await?;
+        Ok(())
     }
 
-    /// Reports that no snapshot is due for the map as this attempt knows it, so that its backfills go on.
+    /// Reports that no snapshot of the upstream table is due for the columns that this attempt knows. The
+    /// map's backfills wait for this.
     #[cfg(feature = "postgres")]
     pub(crate) async fn report_filled(&self) -> Result<()> {
         let columns = self.definition.map.map.written_columns();
@@ -160,14 +174,16 @@ impl SourceTask {
         self.driver.report_labels(labels).await
     }
 
-    /// For [`Seek::Skip`]: the watermarks of a split, without opening it.
+    /// Reads the bounds of a split's watermarks without opening it, for [`Seek::Skip`].
     pub(crate) async fn positions(&self, id: SplitId, split: &Split) -> Result<Positions> {
-        let known = &self.definition.entry.generations;
-        let present = self.grid.catalog().generations();
+        let known_generations = &self.definition.entry.generations;
+        let present_generations = self.grid.catalog().generations();
         let watermarks = calls::watermarks(&self.grid, id, split.start).await?;
+
+        // A partition gets a new generation when it may have lost its rows, and with them its watermark.
         let kept = watermarks
             .iter()
-            .zip(known.iter().zip(&present))
+            .zip(known_generations.iter().zip(&present_generations))
             .filter(|(_, (known, present))| known == present);
         Ok(Positions {
             kept: kept.map(|(watermark, _)| *watermark).min().unwrap_or(split.start),
@@ -181,7 +197,7 @@ impl SourceTask {
         Ok(SplitWriter::open(&self.driver, id, &split.name, watermarks))
     }
 
-    /// A merge without splits.
+    /// Creates a merge by event time, which has no splits yet.
     pub(crate) fn merge(&self) -> MergeWriter {
         // The catalog has checked the setting.
         let idle_wait_ms = self.definition.entry.spec.idle_wait_ms().unwrap_or_default();

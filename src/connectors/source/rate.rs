@@ -1,4 +1,4 @@
-//! The rate limit of a source.
+//! The rate limit of a source, its setting `max_rate` in records per second.
 
 /// The credit that an idle source may save up, in microseconds.
 const BURST_US: f64 = 100_000.0;
@@ -7,7 +7,7 @@ const BURST_US: f64 = 100_000.0;
 #[derive(Debug)]
 pub(super) struct RateLimit {
     interval_us: f64,
-    /// When the next record is due.
+    /// The monotonic time at which the next record is due.
     next_us: f64,
 }
 
@@ -21,9 +21,10 @@ impl RateLimit {
         ((20_000.0 / self.interval_us) as usize).max(1)
     }
 
-    /// Accounts for records. Returns when the next ones may follow.
+    /// Accounts for records that have passed. Returns the time at which the next ones may follow.
     pub(super) fn spend(&mut self, records: usize, now_us: u64) -> u64 {
-        self.next_us = self.next_us.max(now_us as f64 - BURST_US) + records as f64 * self.interval_us;
+        let start_us = self.next_us.max(now_us as f64 - BURST_US);
+        self.next_us = start_us + records as f64 * self.interval_us;
         self.next_us as u64
     }
 }

@@ -1,4 +1,12 @@
-//! The handle through which an adapter passes on the records of one split.
+//! The handle through which a source passes on the records of one *split*: an ordered sequence of records,
+//! such as a file or a Kafka partition.
+//!
+//! The code that reads the external system decodes records into [`Item`]s, and gives them to a
+//! [`SplitWriter`]. That queues them in the [`Driver`], whose task sends them to their partitions. A record
+//! that could not be decoded is queued as a *dead letter*, which is stored for a later retry.
+//!
+//! Each partition stores a *watermark* for the split, the last offset that it has applied, and skips any
+//! record up to there. So reading resumes after the least watermark, and no record is applied twice.
 
 use std::sync::Arc;
 
@@ -23,9 +31,9 @@ const STEP_RECORDS: usize = 256;
 /// One record of a split.
 #[derive(Debug)]
 pub(crate) struct Item {
-    /// Above that of the record before.
+    /// The record's offset, which is greater than that of the record before.
     pub(crate) offset: Offset,
-    /// An error makes it a dead letter. None if the source's `where` has dropped it.
+    /// The record's write, or `None` if the source's `where` has dropped it. An error makes it a dead letter.
     pub(crate) decoded: Result<Option<Decoded>>,
     /// The record for its dead letter. If it is empty, the letter of a refused row shows that row.
     pub(crate) payload: Bytes,
@@ -40,9 +48,10 @@ impl Item {
     }
 }
 
-/// Adds an item for each write. The last one gets `end`, the offset of their record. A removal before it gets
-/// `within`, which must lie above all earlier offsets, and make a reader that resumes there read the record
-/// again.
+/// Adds an item for each write of one record. A record that changes a row's key has two: a removal and a put.
+///
+/// The last write gets `end`, the offset of the record. A removal before it gets `within`. That offset must
+/// lie above all earlier ones, and a reader that resumes there must read the record again.
 #[inline]
 pub(crate) fn push_writes(
     items: &mut Vec<Item>,
@@ -115,32 +124,39 @@ impl Driver {
     /// [`SplitWriter::send`] for the records of any open splits.
     pub(super) async fn send(&self, mut items: impl ExactSizeIterator<Item = (SplitId, Item)>) {
         let grid = &self.grid;
+        // The partitions must know which labels belong to the source before they get records with them.
         self.report_seen_labels().await;
+
         while items.len() > 0 {
             self.until(State::has_capacity).await;
             let next_us = self.queue(&mut items);
             self.pushed.notify_one();
-            match next_us.filter(|next_us| *next_us > grid.mono_us()) {
-                Some(next_us) => grid.sleep_until(next_us).await,
-                None => tokio::task::consume_budget().await,
+
+            match next_us {
+                Some(next_us) if next_us > grid.mono_us() => grid.sleep_until(next_us).await,
+                _ => tokio::task::consume_budget().await,
             }
         }
     }
 
-    /// Queues some of the records. Returns when the rate allows more.
+    /// Queues some of the records. Returns the time at which the rate limit allows more, if there is a limit.
     fn queue(&self, items: &mut impl ExactSizeIterator<Item = (SplitId, Item)>) -> Option<u64> {
         let now_us = self.grid.mono_us();
         let mut state = self.state.lock();
         let step = state.rate.as_ref().map_or(STEP_RECORDS, |rate| rate.step().min(STEP_RECORDS));
+
         let mut queued = 0;
         self.status.update(|observed| {
             while queued < step
                 && state.has_capacity()
                 && let Some((split, item)) = items.next()
             {
-                queued += usize::from(self.push(&mut state, observed, split, item));
+                if self.push(&mut state, observed, split, item) {
+                    queued += 1;
+                }
             }
         });
+
         state.rate.as_mut().map(|rate| rate.spend(queued, now_us))
     }
 
@@ -154,30 +170,47 @@ impl Driver {
                 let is_filtered = decoded.is_filtered;
                 observed.has_time_in_1970 |= decoded.has_time_in_1970;
                 observed.has_row |= !is_filtered && !matches!(decoded.op, RecordOp::Remove | RecordOp::Keep);
-                if let Some(entity) = decoded.key.affinity().filter(|_| self.samples_entities) {
+                if self.samples_entities
+                    && let Some(entity) = decoded.key.affinity()
+                {
                     observed.sample_entity(xxh3_64(entity), split);
                 }
+
                 let record = decoded.into_record(split, offset);
                 let partition = self.grid.partition_of(&record.key);
                 let event = RecordEvent::of(&self.map, &record);
                 let is_new = state.reader.push(partition, record, event, original);
-                observed.repeats += u64::from(!is_new);
-                observed.filtered += u64::from(is_new && is_filtered);
-                return is_new;
+                if !is_new {
+                    observed.repeats += 1;
+                } else if is_filtered {
+                    observed.filtered += 1;
+                }
+                is_new
             }
-            Ok(None) => observed.filtered += u64::from(state.reader.skip(split, offset)),
-            Err(error) if state.reader.reject(split, offset) => {
-                let id = original.snapshot_id().unwrap_or_else(|| DeadLetter::id_of_rejected(split, offset));
-                let is_reread = state.reader.is_reread(split, offset);
-                state.add_letter(id, split, offset, &error, &original, is_reread);
+            Ok(None) => {
+                let is_new = state.reader.skip(split, offset);
+                if is_new {
+                    observed.filtered += 1;
+                }
+                false
             }
-            Err(_) => {}
+            Err(error) => {
+                let needs_letter = state.reader.reject(split, offset);
+                if needs_letter {
+                    let id =
+                        original.snapshot_id().unwrap_or_else(|| DeadLetter::id_of_rejected(split, offset));
+                    let is_reread = state.reader.is_reread(split, offset);
+                    state.add_letter(id, split, offset, &error, &original, is_reread);
+                }
+                false
+            }
         }
-        false
     }
 
+    /// Waits until a condition holds. It is checked again after each commit.
     async fn until(&self, is_reached: impl Fn(&State) -> bool) {
         loop {
+            // The future is created before the check, so that a notification in between is not lost.
             let committed = self.committed.notified();
             if is_reached(&self.state.lock()) {
                 return;
@@ -188,8 +221,9 @@ impl Driver {
 }
 
 impl SplitWriter {
-    /// Ends a resync: every partition removes the rows that the source has put through older splits (protocol
-    /// rule 98). It is a record of this split, and needs an offset of its own.
+    /// Ends a resync, in which the source has read its whole table again. Every partition removes the rows
+    /// that the source has put only through older splits (protocol rule 98). The sweep is a record of this
+    /// split, and needs an offset of its own.
     #[cfg(feature = "postgres")]
     pub(crate) fn sweep(&self, offset: Offset) {
         self.driver.state.lock().reader.sweep(self.id, offset);
@@ -212,7 +246,7 @@ impl SplitWriter {
         self.driver.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
     }
 
-    /// Waits until all records are committed, when no further one is about to follow.
+    /// Waits until all queued records are committed. Call it when no further record is about to follow.
     pub(crate) async fn drain(&self) {
         self.committed(Offset::new(u64::MAX)).await;
     }
@@ -229,8 +263,8 @@ impl SplitWriter {
             .await;
     }
 
-    /// The offset up to which upstream may drop the records, about a minute after they are committed
-    /// (protocol rule 74).
+    /// The offset up to which the upstream system may drop the records. It trails their commit by about a
+    /// minute, because a power loss can still take recently committed rows (protocol rule 74).
     pub(crate) fn released(&self) -> Option<Offset> {
         self.driver.state.lock().reader.released(self.id)
     }

@@ -1,9 +1,17 @@
-//! Matches a listing with the registry: which file continues which, and which are new. It reads only through
-//! [`Contents`].
+//! Decides after each listing of a file source which files continue known ones, and which are new.
 //!
-//! A file continues a known one if it has the same fingerprint, and the same checksum where reading stopped.
-//! That one rule covers appends, renames, `copytruncate`, compression and rsync. The inode only says which
-//! file to try first.
+//! Names do not identify a log, because rotations rename, copy and compress it. So files are recognized by
+//! their content. The [`Registry`] has an *entry* for each known file, with its *fingerprint* (the hash of
+//! its first record) and the offset at which reading stopped, which includes a checksum of all bytes up to
+//! there.
+//!
+//! A file *continues* a known one if it has the same fingerprint, and the same checksum where reading
+//! stopped. That one rule covers appends, renames, `copytruncate`, compression and rsync. The inode only says
+//! which file to try first. A *lake file* (Parquet, or an object in a bucket) has the hash of its path as its
+//! fingerprint.
+//!
+//! All listed files start out *free*. Each entry then *claims* the file that continues it (`known`), and the
+//! remaining files are either copies or new (`unknown`). The planner does no I/O except through [`Contents`].
 
 mod known;
 mod rotations;
@@ -25,18 +33,19 @@ use super::{
     warnings::Finding,
 };
 
-/// The contents of the listed files. An answer is none if the file cannot be read now.
+/// The contents of the listed files. Each call returns `None` if the file cannot be read now.
 pub(super) trait Contents {
-    /// The offset at `upto`, or at an earlier end, given that at `from`.
+    /// Computes the offset, that is the length and the checksum, at the position `upto` or at an earlier end.
+    /// The checksum continues from the known offset `from`.
     fn offset(&mut self, file: &Arc<File>, from: Offset, upto: u64) -> Option<Offset>;
 
-    /// The length of the content. For a compressed file, that proves it complete and intact.
+    /// The length of the content. For a compressed file, an answer also proves it complete and intact.
     fn length(&mut self, file: &Arc<File>) -> Option<u64> {
         if file.is_plain() { Some(file.size) } else { Some(self.offset(file, Offset::ZERO, u64::MAX)?.major) }
     }
 }
 
-/// A file with unread records and no split.
+/// A file that has unread records, and waits to be opened as a split.
 pub(super) struct Waiting {
     pub(super) file: Arc<File>,
     pub(super) origin: Origin,
@@ -55,8 +64,9 @@ pub(super) enum Origin {
 /// The result of one listing.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// In reading order.
+    /// The files that wait for a split, in reading order.
     pub(super) waiting: Vec<Waiting>,
+    /// The causes of warnings.
     pub(super) findings: Vec<Finding>,
     /// Whether a known file is missing for the first time. A listing can miss a file that is being renamed.
     pub(super) is_in_doubt: bool,
@@ -65,11 +75,13 @@ pub(super) struct Plan {
 /// The reaction to files that have gone unread, or have changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Losses {
+    /// They are reported as warnings.
     Report,
-    /// For `resume --skip`.
+    /// They are given up, as the user has asked with `resume --skip`.
     Accept,
 }
 
+/// The state of planning one listing.
 struct Planner<'a> {
     listing: &'a Listing,
     contents: &'a mut dyn Contents,
@@ -79,15 +91,16 @@ struct Planner<'a> {
     free: BTreeMap<(u64, u32, u64), &'a Arc<File>>,
     /// The versions of the files that are known as copies.
     copies: BTreeSet<u64>,
-    /// The fingerprints of the entries whose fate is open. A free file with one of them may yet continue that
-    /// entry.
+    /// The fingerprints of the entries that this listing does not settle. A free file with one of them may
+    /// yet continue that entry, so it is not taken as new.
     undecided: BTreeSet<u64>,
-    /// Fingerprint and path of the superseded entries.
+    /// The fingerprint and the path of each superseded entry: one whose file has gone, and whose path another
+    /// file has had since.
     superseded: BTreeSet<(u64, u32)>,
     plan: Plan,
 }
 
-/// Updates the registry by a listing.
+/// Updates the registry from a listing, and returns the files that wait to be read.
 pub(super) fn plan(
     registry: &mut Registry,
     listing: &Listing,
@@ -107,28 +120,35 @@ pub(super) fn plan(
         superseded: BTreeSet::new(),
         plan: Plan::default(),
     };
+
     planner.locate_known(registry);
     let mut origins = planner.classify_unknown(registry);
     planner.forget(registry);
+
     let mut plan = planner.plan;
     for (key, entry) in &registry.entries {
         match (&entry.file, entry.mark.extent) {
             (Some(file), Extent::Unread) if entry.split.is_none() => {
-                _ = origins.insert(file.id, Origin::Known(*key))
+                origins.insert(file.id, Origin::Known(*key));
             }
             (Some(file), Extent::Tail) => {
-                plan.findings.push(Finding::Tail(file.name.clone(), entry.mark.end.major))
+                plan.findings.push(Finding::Tail(file.name.clone(), entry.mark.end.major));
             }
             _ => {}
         }
     }
-    let waiting = |file: &Arc<File>| Some(Waiting { origin: *origins.get(&file.id)?, file: file.clone() });
-    plan.waiting.extend(listing.files.iter().filter_map(waiting));
+
+    for file in &listing.files {
+        if let Some(&origin) = origins.get(&file.id) {
+            plan.waiting.push(Waiting { file: file.clone(), origin });
+        }
+    }
     // The rest of a rotated log precedes its successor, whatever their names.
     plan.waiting.sort_by_key(|waiting| !matches!(waiting.origin, Origin::Known(_)));
     plan
 }
 
+/// The key of a file in [`Planner::free`].
 fn slot(file: &File) -> (u64, u32, u64) {
     (file.head, file.inode, file.id)
 }

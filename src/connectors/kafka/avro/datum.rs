@@ -1,4 +1,7 @@
-//! Decodes Avro data into a tree that borrows its strings and bytes.
+//! Decodes Avro's binary encoding into a [`Datum`], a tree that borrows its strings and bytes from the input.
+//!
+//! The encoding has no tags, so the decoder walks the writer's schema and consumes the bytes of each type in
+//! turn. Neither schema nor data is trusted: the depth of nesting and the number of values are bounded.
 
 use embergrid_base::row::Scalar;
 use embergrid_types::{Error, Result};
@@ -22,20 +25,25 @@ fn malformed(reason: &str) -> Error {
     Error::invalid(format!("failed to decode the Avro record: {reason}"))
 }
 
+/// The state of decoding one record.
 struct Cursor<'a> {
     schema: &'a Schema,
+    /// The bytes that are not consumed yet.
     bytes: &'a [u8],
+    /// The number of values so far, which [`MAX_VALUES`] limits.
     values: usize,
 }
 
 impl<'a> Cursor<'a> {
-    fn datum(&mut self, of: &'a Type, depth: usize) -> Result<Datum<'a>> {
+    /// Decodes the next value, which has the type `ty`.
+    fn datum(&mut self, ty: &'a Type, depth: usize) -> Result<Datum<'a>> {
         self.count(1)?;
         if depth > MAX_DEPTH {
             return Err(malformed("it is nested too deeply"));
         }
+
         let depth = depth + 1;
-        Ok(Datum::Scalar(match of {
+        let scalar = match ty {
             Type::Null => Scalar::Null,
             Type::Boolean => Scalar::Bool(self.array::<1>()? != [0]),
             Type::Int => {
@@ -51,7 +59,8 @@ impl<'a> Cursor<'a> {
             Type::BigDecimal => {
                 let mut inner = Cursor { schema: self.schema, bytes: self.take(None)?, values: 0 };
                 let unscaled = Datum::Bytes(inner.take(None)?.into());
-                return Ok(Logical::Decimal(inner.long()?).apply(unscaled));
+                let scale = inner.long()?;
+                return Ok(Logical::Decimal(scale).apply(unscaled));
             }
             Type::Array(item) => return self.blocks(|cursor| cursor.datum(item, depth)).map(Datum::Array),
             Type::Map(value) => {
@@ -60,43 +69,49 @@ impl<'a> Cursor<'a> {
                     .map(Datum::Record);
             }
             Type::Union(branches) => {
-                return self.choose(branches).and_then(|branch| self.datum(branch, depth));
+                let branch = self.choose(branches)?;
+                return self.datum(branch, depth);
             }
             Type::Record(fields) => return self.members(fields, depth).map(Datum::Record),
             Type::Named(name) => {
-                let found = self.schema.find(name);
-                return self.datum(
-                    found.ok_or_else(|| malformed(&format!("its schema lacks the type `{name}`")))?,
-                    depth,
-                );
+                let Some(definition) = self.schema.find(name) else {
+                    return Err(malformed(&format!("its schema lacks the type `{name}`")));
+                };
+                return self.datum(definition, depth);
             }
-        }))
+        };
+        Ok(Datum::Scalar(scalar))
     }
 
-    /// Counts values, which the size of a record does not bound: a null takes no bytes.
+    /// Counts values against their limit. The size of a record does not bound their number: a null takes no
+    /// bytes, so a few bytes can encode an array of billions of nulls.
     fn count(&mut self, values: usize) -> Result<()> {
         self.values += values;
         if self.values > MAX_VALUES { Err(malformed("it has more than 100,000 values")) } else { Ok(()) }
     }
 
+    /// Decodes the fields of a record. Those that a later schema has added consume no bytes.
     fn members(&mut self, fields: &'a [RecordField], depth: usize) -> Result<Vec<Member<'a>>> {
         let mut members: Vec<Member<'a>> = Vec::new();
         for field in fields {
             let value = match &field.origin {
-                Origin::Written(of) => self.datum(of, depth)?,
+                Origin::Written(ty) => self.datum(ty, depth)?,
                 Origin::Default(value) => self.copy(value)?,
-                Origin::Alias(at) => self.copy(&members[*at].1)?,
+                Origin::Alias(index) => self.copy(&members[*index].1)?,
             };
             members.push((field.name.as_str().into(), value));
         }
         Ok(members)
     }
 
+    /// Clones a value, and counts its size against the limit on values.
     fn copy(&mut self, value: &Datum<'a>) -> Result<Datum<'a>> {
-        self.count(value.size() / size_of::<Datum<'_>>()).map(|()| value.clone())
+        self.count(value.size() / size_of::<Datum<'_>>())?;
+        Ok(value.clone())
     }
 
-    /// The items of an array or a map.
+    /// Decodes the items of an array or a map. They come in blocks, each led by its count, until a count of
+    /// zero.
     fn blocks<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut items = Vec::new();
         loop {
@@ -105,7 +120,7 @@ impl<'a> Cursor<'a> {
                 return Ok(items);
             }
             if count < 0 {
-                // The block's size in bytes.
+                // A negative count is followed by the block's size in bytes, which is not needed here.
                 self.long()?;
             }
             for _ in 0..count.unsigned_abs() {
@@ -114,12 +129,13 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Decodes the index of a union's branch or an enum's symbol, and returns that element of `choices`.
     fn choose<T>(&mut self, choices: &'a [T]) -> Result<&'a T> {
         let chosen = usize::try_from(self.long()?).ok().and_then(|index| choices.get(index));
         chosen.ok_or_else(|| malformed("the index of a union or an enum is out of range"))
     }
 
-    /// A zigzag varint.
+    /// Decodes a zigzag varint.
     fn long(&mut self) -> Result<i64> {
         let mut bits = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -136,7 +152,7 @@ impl<'a> Cursor<'a> {
         str::from_utf8(self.take(None)?).map_err(|_| malformed("a string is not UTF-8"))
     }
 
-    /// So many bytes, or as many as their prefix says.
+    /// Takes `size` bytes, or without a size as many as their length prefix says.
     fn take(&mut self, size: Option<usize>) -> Result<&'a [u8]> {
         let size = match size {
             Some(size) => size,

@@ -1,6 +1,8 @@
-//! Avro's binary encoding, read by the writer's schema, with bounds on depth and allocation.
+//! A reader of Avro's binary encoding, for the keys and values of Kafka records.
 //!
-//! Enums become their names, and maps are read like records.
+//! `schema` parses the writer's schema, `evolution` adds the fields of later versions to it, and `datum`
+//! decodes data by it, with bounds on depth and allocation. Enums become their names, and maps are read like
+//! records.
 
 mod datum;
 mod evolution;
@@ -45,7 +47,8 @@ mod tests {
 
     #[test]
     fn a_decimal_in_an_array_keeps_the_digits_of_an_integer() {
-        let fields = json!([{"name": "a", "type": {"type": "array", "items": {"type": "bytes", "logicalType": "decimal"}}}]);
+        let decimal = json!({"type": "bytes", "logicalType": "decimal"});
+        let fields = json!([{"name": "a", "type": {"type": "array", "items": decimal}}]);
         assert_eq!(
             read(fields, &[2, 18, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0]),
             Ok(json!({"a": ["18446744073709551617"]}))

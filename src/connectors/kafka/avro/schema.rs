@@ -1,4 +1,7 @@
-//! Avro schemas, reduced to what reading needs.
+//! Parses Avro schemas from their JSON form, and keeps only what decoding needs.
+//!
+//! Records, enums and fixed types have names, and may refer to each other or to themselves. Their definitions
+//! are therefore kept in a table, and every use of one is a [`Type::Named`] that the decoder looks up.
 
 use std::collections::HashMap;
 
@@ -7,7 +10,7 @@ use serde_json::Value;
 
 use crate::decode::tree::{Datum, Logical};
 
-/// A writer's schema.
+/// A writer's schema: the one with which some data was encoded.
 pub(in crate::kafka) struct Schema {
     pub(super) root: Type,
     /// The records, enums and fixed types, by full name.
@@ -33,6 +36,7 @@ pub(super) enum Type {
     Map(Box<Type>),
     Union(Vec<Type>),
     Record(Vec<RecordField>),
+    /// A reference to an entry of [`Schema::named`].
     Named(String),
 }
 
@@ -45,11 +49,11 @@ pub(super) struct RecordField {
     pub(super) default: Option<Value>,
 }
 
-/// The origin of a field's value. Only the fields that a later schema has added are not written.
+/// The provenance of a field's value. A field is written in the data unless a later schema has added it.
 pub(super) enum Origin {
     Written(Type),
     Default(Datum<'static>),
-    /// The earlier field at this index.
+    /// A copy of the record's earlier field at this index.
     Alias(usize),
 }
 
@@ -59,20 +63,23 @@ impl Schema {
         self.named.get(name).or_else(|| self.named.get(name.rsplit_once('.')?.1))
     }
 
-    /// Parses a schema, followed by those that it refers to.
+    /// Parses a schema. The first of `texts` is the schema itself, and the others are those that it refers
+    /// to.
     pub(in crate::kafka) fn parse(texts: &[String]) -> Result<Self> {
         let mut named = HashMap::new();
         let mut root = None;
         for text in texts {
             // serde_json bounds the nesting, and so the recursion of `parse_type`.
-            let parsed = serde_json::from_str(text).ok().and_then(|json| parse_type(&json, "", &mut named));
-            root.get_or_insert(parsed.ok_or_else(not_avro)?);
+            let json: Value = serde_json::from_str(text).map_err(|_| not_avro())?;
+            let parsed = parse_type(&json, "", &mut named).ok_or_else(not_avro)?;
+            root.get_or_insert(parsed);
         }
         Ok(Schema { root: root.ok_or_else(not_avro)?, named })
     }
 }
 
-/// The longest full name, field name and symbol. Each value of a record may copy one.
+/// Maximum bytes of a full name, a field name or a symbol. Each decoded value may copy one, so they must be
+/// bounded.
 const MAX_NAME_BYTES: usize = 255;
 
 fn not_avro() -> Error {
@@ -81,12 +88,15 @@ fn not_avro() -> Error {
     ))
 }
 
+/// Qualifies a name with the enclosing namespace, unless it has one. Returns `None` if the result is too
+/// long.
 fn full_name(name: &str, namespace: &str) -> Option<String> {
     let is_full = name.contains('.') || namespace.is_empty();
     let name = if is_full { name.to_owned() } else { format!("{namespace}.{name}") };
     (name.len() <= MAX_NAME_BYTES).then_some(name)
 }
 
+/// Parses a type, and adds the named types that it defines to `named`. Returns `None` if it is not valid.
 fn parse_type(json: &Value, namespace: &str, named: &mut HashMap<String, Type>) -> Option<Type> {
     if let Some(branches) = json.as_array() {
         return branches
@@ -95,9 +105,12 @@ fn parse_type(json: &Value, namespace: &str, named: &mut HashMap<String, Type>) 
             .collect::<Option<_>>()
             .map(Type::Union);
     }
+
+    // A type is a name, or an object whose `type` is a name or again a type.
     let Some(kind) = json.as_str().or(json["type"].as_str()) else {
         return parse_type(json.get("type")?, namespace, named);
     };
+
     let stored = match kind {
         "null" => Type::Null,
         "boolean" => Type::Boolean,
@@ -126,11 +139,12 @@ fn with_logical_type(json: &Value, stored: Type) -> Type {
     }
 }
 
-/// Adds a named type, and returns a reference to it.
+/// Adds the definition of a record, an enum or a fixed type to `named`, and returns a reference to it.
 fn define(kind: &str, json: &Value, namespace: &str, named: &mut HashMap<String, Type>) -> Option<Type> {
     let name = full_name(json["name"].as_str()?, json["namespace"].as_str().unwrap_or(namespace))?;
     let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
     let text = |json: &Value| json.as_str().filter(|text| text.len() <= MAX_NAME_BYTES).map(str::to_owned);
+
     let defined = match kind {
         "enum" => Type::Enum(json["symbols"].as_array()?.iter().map(text).collect::<Option<_>>()?),
         "fixed" => Type::Bytes(Some(json["size"].as_u64()?.try_into().ok()?)),
@@ -146,6 +160,7 @@ fn define(kind: &str, json: &Value, namespace: &str, named: &mut HashMap<String,
             Type::Record(json["fields"].as_array()?.iter().map(field).collect::<Option<_>>()?)
         }
     };
+
     named.insert(name.clone(), with_logical_type(json, defined));
     Some(Type::Named(name))
 }

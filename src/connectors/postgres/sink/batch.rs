@@ -1,4 +1,8 @@
-//! Runs a statement for many rows at once, and finds those that the server refuses.
+//! Runs a statement of the sink for many rows at once, and finds the rows that the server refuses.
+//!
+//! One bad row, such as one that violates a constraint, fails the whole statement, and the error does not say
+//! which row it was. So the statement runs under a savepoint. After a failure it is rolled back and tried on
+//! each half of the rows, until the bad ones are isolated. The transaction goes on with all other rows.
 
 use std::collections::HashMap;
 
@@ -11,24 +15,28 @@ use crate::postgres::{
     session::Session,
 };
 
-/// After so many refused rows in succession, rows are tried singly. Bisection would take two statements for
-/// each.
+/// After this many refused rows in succession, rows are tried one at a time. If all rows are bad, bisection
+/// would take two statements for each.
 const LONG_STREAK: usize = 3;
 
 /// Keeps the last `count` items of each key, in order.
-pub(super) fn last_of_each_key<T>(items: Vec<T>, count: usize, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
-    let mut seen = HashMap::with_capacity(items.len());
-    let mut is_last: Vec<_> = items
-        .iter()
-        .rev()
-        .map(|item| *seen.entry(key(item)).and_modify(|later| *later += 1).or_insert(0) < count)
-        .collect();
-    drop(seen);
-    items.into_iter().filter(|_| is_last.pop() == Some(true)).collect()
+pub(super) fn last_of_each_key<T>(mut items: Vec<T>, count: usize, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
+    // Going backwards, count for each item the later ones with its key.
+    let mut later_counts = HashMap::with_capacity(items.len());
+    let mut is_kept = Vec::with_capacity(items.len());
+    for item in items.iter().rev() {
+        let later = later_counts.entry(key(item)).or_insert(0);
+        is_kept.push(*later < count);
+        *later += 1;
+    }
+    drop(later_counts);
+
+    // The flags are in reverse order, so `pop` yields that of the first item first.
+    items.retain(|_| is_kept.pop() == Some(true));
+    items
 }
 
-/// Runs a statement. Returns the index of each row that was refused, in order, with the reason. They are
-/// found by bisection under savepoints, so the transaction goes on with all other rows.
+/// Runs a statement for `rows`. Returns the index of each refused row with the reason, in ascending order.
 pub(super) async fn execute(
     session: &Session,
     statement: &Statement,
@@ -46,15 +54,18 @@ pub(super) async fn query(
 ) -> Result<Vec<(usize, Error)>> {
     let mut refused = Vec::new();
     let mut sent = Vec::with_capacity(rows.len());
-    for (at, row) in rows.iter().enumerate() {
+    for (index, row) in rows.iter().enumerate() {
         match statement.refusal(row) {
-            Some(reason) => refused.push((at, reason)),
-            None => sent.push(at),
+            Some(reason) => refused.push((index, reason)),
+            None => sent.push(index),
         }
     }
     if sent.is_empty() {
         return Ok(refused);
     }
+
+    // `parts` is a stack of the runs of rows that are still to be tried. The earliest run is on top, so rows
+    // are written in their order.
     session.run("SAVEPOINT batch").await?;
     let mut parts = vec![&sent[..]];
     let mut streak = 0;
@@ -63,39 +74,48 @@ pub(super) async fn query(
             parts.extend([&part[1..], &part[..1]]);
             continue;
         }
-        let column = |at: usize| part.iter().map(|row| rows[*row][at]).collect::<Vec<_>>();
-        let arrays: Vec<_> = (0..statement.parameters.len()).map(column).collect();
-        let Err(error) = run(session, "", statement, &arrays).await.map(|rows| results.extend(rows)) else {
-            session
-                .run(if parts.is_empty() { "RELEASE batch" } else { "RELEASE batch; SAVEPOINT batch" })
-                .await?;
-            streak = 0;
-            continue;
-        };
-        let reason = rejection(&error).ok_or_else(|| failed(error))?;
-        match part.split_at(part.len() / 2) {
-            ([], [only]) => {
-                refused.push((*only, reason));
-                streak += 1;
+
+        // The statement takes one array for each column.
+        let array_of = |column: usize| part.iter().map(|row| rows[*row][column]).collect::<Vec<_>>();
+        let arrays: Vec<_> = (0..statement.parameters.len()).map(array_of).collect();
+        match run(session, "", statement, &arrays).await {
+            Ok(returned) => {
+                results.extend(returned);
+                // The next part gets a new savepoint, so that its failure does not undo this one.
+                let release =
+                    if parts.is_empty() { "RELEASE batch" } else { "RELEASE batch; SAVEPOINT batch" };
+                session.run(release).await?;
+                streak = 0;
             }
-            (first, second) => parts.extend([second, first]),
+            Err(error) => {
+                // An error for which no row is to blame, such as a lost connection, fails the whole call.
+                let Some(reason) = rejection(&error) else { return Err(failed(error)) };
+                match part.split_at(part.len() / 2) {
+                    ([], [only]) => {
+                        refused.push((*only, reason));
+                        streak += 1;
+                    }
+                    (first, second) => parts.extend([second, first]),
+                }
+                let rollback =
+                    if parts.is_empty() { "ROLLBACK TO batch; RELEASE batch" } else { "ROLLBACK TO batch" };
+                session.run(rollback).await?;
+            }
         }
-        session
-            .run(if parts.is_empty() { "ROLLBACK TO batch; RELEASE batch" } else { "ROLLBACK TO batch" })
-            .await?;
     }
-    refused.sort_by_key(|(at, _)| *at);
+
+    refused.sort_by_key(|(index, _)| *index);
     Ok(refused)
 }
 
 /// Plans a statement without running it, which checks privileges and the unique index.
 pub(super) async fn explain(session: &Session, statement: &Statement) -> Result<()> {
-    run(session, "EXPLAIN ", statement, &vec![Vec::new(); statement.parameters.len()])
-        .await
-        .map(drop)
-        .map_err(failed)
+    let empty_arrays = vec![Vec::new(); statement.parameters.len()];
+    run(session, "EXPLAIN ", statement, &empty_arrays).await.map_err(failed)?;
+    Ok(())
 }
 
+/// Runs each step of a statement with `prefix` before it. Returns the rows of the last step.
 async fn run(
     session: &Session,
     prefix: &str,

@@ -1,5 +1,6 @@
-//! The values of a statement's parameters. Numbers go in binary where the table has their type, and all else
-//! as text.
+//! Encodes the values that a sink sends to PostgreSQL, as elements of a statement's array parameters. Numbers
+//! and booleans go in binary if the table's column has exactly their type. Everything else goes as text,
+//! which the statement casts.
 
 use bytes::BytesMut;
 use embergrid_base::row::Scalar;
@@ -40,7 +41,7 @@ impl ToSql for Cell<'_> {
         }
     }
 
-    /// Each value is checked when it is written.
+    /// Accepts every type, since a cell's type is only known from its value. `to_sql` checks each value.
     fn accepts(_: &Type) -> bool {
         true
     }

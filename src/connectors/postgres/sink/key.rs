@@ -1,4 +1,11 @@
-//! Chooses the columns that identify a row in a table. It does no I/O.
+//! Chooses the columns that identify a row in the table of a sink. It does no I/O.
+//!
+//! The sink upserts with `ON CONFLICT`, which needs a unique index. The user may name the columns in the
+//! sink's `key`. Otherwise they are inferred from the table's indexes and from the map's key and affinity
+//! (the value by which rows share a partition of the grid).
+//!
+//! An index may be wider than the key. A table that is partitioned by time must have an index such as
+//! `(id, time)`, but should still have one row for each `id`. Here `time` is the row's *placement*.
 
 use embergrid_types::{Error, Result};
 
@@ -9,8 +16,8 @@ use crate::postgres::table::quote;
 pub(super) struct TableKey {
     /// The table has one row for each value of these columns.
     pub(super) columns: Vec<String>,
-    /// The further columns of their unique index, such as the time of a partitioned table. A row moves when
-    /// these change.
+    /// The other columns of the unique index, such as the time of a partitioned table. When these change, the
+    /// stored row is updated (it *moves*), and no second row is added.
     pub(super) placement: Vec<String>,
 }
 
@@ -30,23 +37,33 @@ pub(super) struct Candidates<'a> {
 }
 
 impl Candidates<'_> {
-    /// The key that a sink's `key` names. Only a row that is identified by the map's key can move.
+    /// The key that the user has named in the sink's `key`, with the narrowest index that fits it. The index
+    /// may have further columns only if `key` includes the map's key, since no other row can move.
     pub(super) fn named(&self, key: &[String]) -> Result<TableKey> {
         let fits = |index: &&Vec<String>| {
-            key.iter().all(|name| index.contains(name)) && (index.len() == key.len() || self.has_row_key(key))
+            let has_all_columns = key.iter().all(|name| index.contains(name));
+            has_all_columns && (index.len() == key.len() || self.has_row_key(key))
         };
-        let index = self.indexes.iter().filter(fits).min_by_key(|index| index.len());
-        index.map(|index| split(index, key)).ok_or_else(|| self.no_index(key))
+        match self.indexes.iter().filter(fits).min_by_key(|index| index.len()) {
+            Some(index) => Ok(split(index, key)),
+            None => Err(self.no_index(key)),
+        }
     }
 
-    /// The key that keeps the map's rows apart, or else that of the table's only index.
+    /// The key of a sink without `key`: one that gives each row of the map a row of its own, or else that of
+    /// the table's only index.
     pub(super) fn inferred(&self) -> Result<TableKey> {
+        // Beside the map's key and affinity, the index may only have partitioning columns and the event time.
         let places_rows =
             |name: &String| self.partitioning.contains(name) || self.time == Some(name.as_str());
-        let of_rows = (self.indexes.iter().map(|index| split(index, self.map_key)))
+        let by_map_key = self
+            .indexes
+            .iter()
+            .map(|index| split(index, self.map_key))
             .filter(|key| self.has_row_key(&key.columns) && key.placement.iter().all(places_rows))
             .min_by_key(|key| (key.placement.len(), key.columns.len()));
-        match (of_rows, self.indexes) {
+
+        match (by_map_key, self.indexes) {
             (Some(key), _) => Ok(key),
             (None, []) => Err(self.no_index(self.map_key)),
             (None, [only]) if !self.has_row_key(only) => Ok(split(only, only)),
@@ -54,10 +71,12 @@ impl Candidates<'_> {
         }
     }
 
+    /// Whether `columns` include the map's key, with or without its affinity.
     fn has_row_key(&self, columns: &[String]) -> bool {
         self.map_key.first().is_some_and(|key| columns.contains(key))
     }
 
+    /// The error for a key without a usable index. The hint proposes an index that PostgreSQL would accept.
     fn no_index(&self, key: &[String]) -> Error {
         let demanded = self.partitioning.iter().filter(|name| !key.contains(name));
         let columns: Vec<_> = key.iter().chain(demanded).map(|name| quote(name)).collect();
@@ -73,29 +92,32 @@ impl Candidates<'_> {
                 columns.join(", ")
             )
         };
+
         Error::invalid(format!(
-            "the table {} has no primary key or unique index on `{}` that the sink can use: one that is neither partial nor \
-             deferrable, and has only columns of the map",
+            "the table {} has no primary key or unique index on `{}` that the sink can use: one that is \
+             neither partial nor deferrable, and has only columns of the map",
             self.table,
             key.join("`, `")
         ))
         .hint(hint)
     }
 
-    /// An index on `(id, status)` may be meant to keep one row for each status, or only the present one.
+    /// The error for a table whose key the user has to name. For example, an index on `(id, status)` may be
+    /// meant to keep one row for each status, or only the present one.
     fn ambiguous(&self) -> Error {
-        let of_rows = self
+        let by_map_key = self
             .indexes
             .iter()
             .find(|index| self.has_row_key(index))
             .map(|index| split(index, self.map_key).columns);
         let choices: Vec<_> =
-            of_rows.iter().chain(self.indexes).map(|key| format!("`key = {key:?}`")).collect();
+            by_map_key.iter().chain(self.indexes).map(|key| format!("`key = {key:?}`")).collect();
         Error::invalid(format!("the key of the table {} is ambiguous", self.table))
             .hint(format!("name the columns that identify a row in it: {}", choices.join(" or ")))
     }
 }
 
+/// Divides the columns of an index into those of `key` and the placement.
 fn split(index: &[String], key: &[String]) -> TableKey {
     let (columns, placement) = index.iter().cloned().partition(|name| key.contains(name));
     TableKey { columns, placement }

@@ -1,4 +1,8 @@
-//! The columns that a sink writes. It does no I/O.
+//! Maps the columns of a map to those of a sink's table. It does no I/O.
+//!
+//! A [`Layout`] begins as all columns of the map, from which a missing table is created. It is then narrowed
+//! to the columns that the table has, and takes their types. The sink's statements are built from it, and it
+//! turns each row into their parameters.
 
 use embergrid_base::row::{Kind, RowRef, Scalar};
 use embergrid_catalog::Map;
@@ -27,11 +31,14 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// The type of the array in which its values are sent. Formatting and parsing floats would take most of a
-    /// sink's time. Keys are always text, as a mirror reads them back.
+    /// The type of the array in which the column's values are sent. Numbers go in binary where possible,
+    /// since formatting and parsing floats would take most of a sink's time. Keys are always text, as a
+    /// mirror (a sink that also deletes) reads them back.
     pub(super) fn parameter_type(&self) -> Type {
+        if self.is_key || self.type_name != type_name(self.kind) {
+            return Type::TEXT_ARRAY;
+        }
         match self.kind {
-            kind if self.is_key || self.type_name != type_name(kind) => Type::TEXT_ARRAY,
             Kind::Bool => Type::BOOL_ARRAY,
             Kind::I32 => Type::INT4_ARRAY,
             Kind::I64 => Type::INT8_ARRAY,
@@ -42,9 +49,11 @@ impl Output {
     }
 }
 
+/// The part of a stored record that a column's value comes from.
 #[derive(Clone, Copy)]
 enum Origin {
     Key,
+    /// The column with this index in the map's schema.
     Column(usize),
     /// The value of a map without columns.
     Value,
@@ -67,6 +76,7 @@ impl Layout {
             is_key,
             origin,
         };
+
         let key_kind = Kind::of_key(map.key_kind);
         let mut columns =
             vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, true, Origin::Key)];
@@ -74,19 +84,26 @@ impl Layout {
             columns.push(output("value", Kind::Bytes, false, Origin::Value));
             return Layout { columns, keys: 1 };
         };
-        for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
+
+        for (index, column) in schema.columns().iter().enumerate() {
+            if column.is_internal() {
+                continue;
+            }
             let place = if column.is_affinity { 1 } else { columns.len() };
-            columns.insert(place, output(&column.name, column.kind, column.is_affinity, Origin::Column(at)));
+            columns
+                .insert(place, output(&column.name, column.kind, column.is_affinity, Origin::Column(index)));
         }
-        Layout { columns, keys: 1 + usize::from(schema.affinity().is_some()) }
+
+        let keys = if schema.affinity().is_some() { 2 } else { 1 };
+        Layout { columns, keys }
     }
 
-    /// Refuses names that the server would cut.
+    /// Refuses names that the server would truncate.
     pub(super) fn check_names(&self) -> Result<()> {
         self.columns.iter().try_for_each(|column| check_identifier(&column.name))
     }
 
-    /// The columns that a table has, with its types.
+    /// Narrows the layout to the columns that a table has, and gives them the table's types.
     pub(super) fn within(self, table: &Table) -> Self {
         let typed = |output: Output| {
             Some(Output { type_name: table.column(&output.name)?.type_name.clone(), ..output })
@@ -95,11 +112,12 @@ impl Layout {
         Layout { keys: columns.iter().filter(|column| column.is_key).count(), columns }
     }
 
-    /// A warning of the columns that a table lacks. Fails if one differs only in case, as after a
-    /// `CREATE TABLE` without quotes.
+    /// A warning about the map's columns that a table lacks. Fails if the table has one of them in another
+    /// case, as after a `CREATE TABLE` without quotes, which turns `cardId` into `cardid`.
     pub(super) fn omissions(&self, table: &Table) -> Result<Option<String>> {
         let names = || self.columns.iter().map(|column| column.name.as_str());
         let omitted: Vec<_> = names().filter(|name| table.column(name).is_none()).collect();
+
         for unused in table.columns.iter().filter(|column| names().all(|name| name != column.name)) {
             if let Some(name) = omitted.iter().find(|name| name.eq_ignore_ascii_case(&unused.name)) {
                 let table = &table.name;
@@ -114,8 +132,11 @@ impl Layout {
                 )));
             }
         }
-        Ok((!omitted.is_empty())
-            .then(|| format!("the table {} has no column for `{}`", table.name, omitted.join("`, `"))))
+
+        if omitted.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!("the table {} has no column for `{}`", table.name, omitted.join("`, `"))))
     }
 
     pub(super) fn column(&self, name: &str) -> Option<&Output> {
@@ -126,6 +147,7 @@ impl Layout {
         &self.columns[..self.keys]
     }
 
+    /// The statement that creates a table with these columns, and with `key` as its primary key.
     pub(super) fn create_table(&self, table: &str, key: &[String]) -> String {
         let columns =
             list(&self.columns, |_, column| format!("{} {}", quote(&column.name), column.type_name));
@@ -136,10 +158,11 @@ impl Layout {
     pub(super) fn cells<'a>(&self, map: &'a Map, record: &'a Record) -> Result<Cells<'a>> {
         let key = Scalar::from(KeyRef::from_packed(record.key())?);
         let row = map.schema().map(|schema| RowRef::trusted(schema, record.value())).transpose()?;
+
         let cell = |column: &Output| {
             let value = match column.origin {
                 Origin::Key => key,
-                Origin::Column(at) => row.as_ref().map_or(Scalar::Null, |row| row.value(at)),
+                Origin::Column(index) => row.as_ref().map_or(Scalar::Null, |row| row.value(index)),
                 Origin::Value => Scalar::Bytes(record.value()),
             };
             Cell { value, is_array: column.type_name.ends_with("[]") }
@@ -148,12 +171,16 @@ impl Layout {
     }
 }
 
-/// The map's key for the cells of a primary key; none if the map cannot have it, or if the text does not tell
-/// its type.
+/// Parses the text of a row's key and affinity, as read from the table, into a key of the map. `kind` is the
+/// map's type of key, if it has a fixed one.
+///
+/// Returns `None` if the map cannot have this key, or if its type is uncertain: without `kind`, `7` may be a
+/// number or a string.
 pub(super) fn parse_key(kind: Option<KeyKind>, cells: &[Option<&str>]) -> Option<Key> {
     let key = (*cells.first()?)?;
     let affinity = cells.get(1).copied().flatten().map(str::as_bytes);
     let bytes = text::parse_bytes(key);
+
     let payload = match kind {
         Some(KeyKind::I64) => KeyRef::I64(key.parse().ok()?),
         Some(KeyKind::Bytes) => KeyRef::Bytes(bytes.as_deref()?),
@@ -178,16 +205,17 @@ pub(super) fn type_name(kind: Kind) -> &'static str {
     }
 }
 
-/// A list with commas of one expression for each column, given its number from 1.
+/// A comma-separated list with one expression for each column. `expression` gets the column's number, from 1.
 pub(super) fn list(columns: &[Output], expression: impl Fn(usize, &Output) -> String) -> String {
     (1..).zip(columns).map(|(number, column)| expression(number, column)).collect::<Vec<_>>().join(", ")
 }
 
+/// A comma-separated list of the quoted names of columns.
 pub(super) fn names(columns: &[Output]) -> String {
     list(columns, |_, column| quote(&column.name))
 }
 
-/// A list with commas of quoted names, each after a prefix.
+/// A comma-separated list of quoted names, each after a prefix.
 pub(super) fn prefixed(prefix: &str, columns: &[String]) -> String {
     columns.iter().map(|name| format!("{prefix}{}", quote(name))).collect::<Vec<_>>().join(", ")
 }

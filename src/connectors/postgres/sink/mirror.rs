@@ -1,8 +1,13 @@
-//! Mark and sweep: a mirror drops the rows that a snapshot lacks.
+//! Mark and sweep for a *mirror*, a sink with `removals = "delete"`, whose table must lose the rows that the
+//! map loses.
 //!
-//! From the beginning of a partition's snapshot, the key of each row that is written there is marked in
-//! `embergrid_sink_marks`. At the end, the unmarked rows of those partitions are deleted. Marks and
-//! partitions commit with the rows and the checkpoint, so another task can finish the sweep.
+//! A sink gets a snapshot of a partition of the grid when it starts, or when it has missed changes. A
+//! snapshot has only the present rows, and does not say which were removed. So from the beginning of a
+//! partition's snapshot, the key of each written row is marked, by storing it in `embergrid_sink_marks`. When
+//! all snapshots have ended, the unmarked rows of those partitions are deleted.
+//!
+//! The marked keys and the set of partitions commit together with the rows and the checkpoint, so another
+//! task can finish the sweep.
 
 use std::collections::BTreeSet;
 
@@ -22,18 +27,21 @@ use crate::{
     postgres::{error::failed, session::Session, table::quote},
 };
 
-/// The columns of the table of marks: `c1` is the key, and `c2` the affinity.
+/// The columns of the table of marked keys: `c1` is the key, and `c2` the affinity.
 pub(super) const MARKS: &str = "(sink text NOT NULL, partition integer NOT NULL, c1 text, c2 text)";
 const FETCH: &str = "FETCH 4096 FROM unmarked";
 
-/// The marks of one sink.
+/// The state of one sink's mark and sweep.
 pub(super) struct Mirror {
+    /// The sink's id, which tells its marked keys from those of other sinks.
     id: String,
+    /// The SQL name of the table of marked keys.
     marks: String,
+    /// Deletes rows of the sink's table by the map's key and affinity.
     pub(super) delete: Statement,
     /// The partitions whose snapshot has begun, as of the open transaction.
     pub(super) sweeping: BTreeSet<i32>,
-    /// Whether a sweep was left out since the last one of all partitions.
+    /// Whether a sweep was skipped since the last sweep of all partitions.
     pub(super) has_stale_rows: bool,
 }
 
@@ -42,41 +50,47 @@ impl Mirror {
         Mirror { id, marks, delete, sweeping: BTreeSet::new(), has_stale_rows: false }
     }
 
-    /// Begins the snapshot of a partition, maybe not for the first time.
+    /// Begins the snapshot of a partition. If an earlier one was interrupted, its marked keys are forgotten,
+    /// since their rows may have been removed meanwhile.
     pub(super) async fn begin(&mut self, session: &Session, partition: PartitionId) -> Result<()> {
         let partition = i32::from(partition.0);
-        if !self.sweeping.insert(partition) {
+        let is_restart = !self.sweeping.insert(partition);
+        if is_restart {
             let forget = format!("DELETE FROM {} WHERE sink = $1 AND partition = {partition}", self.marks);
             session.rows(&forget, &[&self.id]).await?;
         }
         Ok(())
     }
 
-    /// Marks the rows that were written, given the cells of their keys and affinities.
+    /// Marks the written rows of the partitions whose snapshot has begun, given the cells of their keys and
+    /// affinities.
     pub(super) async fn mark(&self, session: &Session, written: &[(PartitionId, &[Cell<'_>])]) -> Result<()> {
         let mut partitions = Vec::new();
         let mut keys = Vec::new();
         let mut affinities = Vec::new();
-        for (partition, cells) in
-            written.iter().filter(|(partition, _)| self.sweeping.contains(&partition.0.into()))
-        {
-            partitions.push(i32::from(partition.0));
-            keys.push(cells.first());
-            affinities.push(cells.get(1));
+        for (partition, cells) in written {
+            let partition = i32::from(partition.0);
+            if self.sweeping.contains(&partition) {
+                partitions.push(partition);
+                keys.push(cells.first());
+                affinities.push(cells.get(1));
+            }
         }
-        if !partitions.is_empty() {
-            let insert = format!(
-                "INSERT INTO {} SELECT $1::text, * FROM unnest($2::int[], $3::text[], $4::text[])",
-                self.marks
-            );
-            let parameters = [
-                (&self.id as _, Type::TEXT),
-                (&partitions as _, Type::INT4_ARRAY),
-                (&keys as _, Type::TEXT_ARRAY),
-                (&affinities as _, Type::TEXT_ARRAY),
-            ];
-            session.query_typed(&insert, &parameters).await.map_err(failed)?;
+        if partitions.is_empty() {
+            return Ok(());
         }
+
+        let insert = format!(
+            "INSERT INTO {} SELECT $1::text, * FROM unnest($2::int[], $3::text[], $4::text[])",
+            self.marks
+        );
+        let parameters = [
+            (&self.id as _, Type::TEXT),
+            (&partitions as _, Type::INT4_ARRAY),
+            (&keys as _, Type::TEXT_ARRAY),
+            (&affinities as _, Type::TEXT_ARRAY),
+        ];
+        session.query_typed(&insert, &parameters).await.map_err(failed)?;
         Ok(())
     }
 
@@ -90,6 +104,10 @@ impl Mirror {
         if self.sweeping.is_empty() {
             return Ok(());
         }
+
+        // A sweep of only some partitions has to compute each row's partition from the text of its affinity,
+        // or else of its key. If the table may have altered that text, it could delete rows of other
+        // partitions, so it is skipped.
         let keys = tables.layout.key_columns();
         if self.is_complete(sink) {
             self.has_stale_rows = false;
@@ -97,10 +115,12 @@ impl Mirror {
             self.has_stale_rows = true;
             return self.clear(session).await;
         }
-        // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, for the marks have no
-        // statistics.
+
+        // `EXCEPT` hashes or sorts. An anti-join could be planned as a nested loop, because the table of
+        // marked keys has no statistics.
         let declare = format!(
-            "DECLARE unmarked NO SCROLL CURSOR FOR SELECT {} FROM (SELECT {} FROM {} EXCEPT SELECT {} FROM {} WHERE sink = '{}') AS rest",
+            "DECLARE unmarked NO SCROLL CURSOR FOR SELECT {} \
+             FROM (SELECT {} FROM {} EXCEPT SELECT {} FROM {} WHERE sink = '{}') AS rest",
             list(keys, |_, key| format!("{}::text", quote(&key.name))),
             names(keys),
             tables.own_rows,
@@ -109,26 +129,32 @@ impl Mirror {
             self.id
         );
         session.run(&declare).await?;
-        let mut kept = 0;
+
+        let mut undeleted = 0;
         while let rows = session.rows(FETCH, &[]).await?
             && !rows.is_empty()
         {
-            let cells = rows.iter().map(|row| (0..keys.len()).map(|at| row.try_get(at)).collect());
+            let cells = rows.iter().map(|row| (0..keys.len()).map(|column| row.try_get(column)).collect());
             let unmarked: Vec<Vec<Option<&str>>> =
                 cells.collect::<std::result::Result<_, _>>().map_err(failed)?;
             let stale = unmarked.into_iter().filter(|cells| self.covers(sink, cells));
             let stale: Vec<Cells<'_>> =
                 stale.map(|cells| cells.into_iter().map(Cell::of_text).collect()).collect();
-            kept += batch::execute(session, &self.delete, &stale).await?.len();
+            undeleted += batch::execute(session, &self.delete, &stale).await?.len();
         }
-        if kept > 0 {
-            tracing::warn!(sink = %sink.entry.connector.name, rows = kept, "failed to delete rows that the snapshot lacks");
+        if undeleted > 0 {
+            tracing::warn!(
+                sink = %sink.entry.connector.name,
+                rows = undeleted,
+                "failed to delete rows that the snapshot lacks"
+            );
         }
+
         session.run("CLOSE unmarked").await?;
         self.clear(session).await
     }
 
-    /// Forgets all marks.
+    /// Forgets all marked keys, and the partitions whose snapshot has begun.
     pub(super) async fn clear(&mut self, session: &Session) -> Result<()> {
         self.sweeping.clear();
         session.rows(&format!("DELETE FROM {} WHERE sink = $1", self.marks), &[&self.id]).await.map(drop)
@@ -141,9 +167,12 @@ impl Mirror {
 
     /// Whether a row of the table would have been in the snapshots, if the map had it.
     fn covers(&self, sink: &SinkDefinition, cells: &[Option<&str>]) -> bool {
-        self.is_complete(sink)
-            || parse_key(sink.map.map.key_kind, cells)
-                .is_some_and(|key| self.sweeping.contains(&partition_of(&key, sink.partition_count).0.into()))
+        if self.is_complete(sink) {
+            return true;
+        }
+        let Some(key) = parse_key(sink.map.map.key_kind, cells) else { return false };
+        let partition = partition_of(&key, sink.partition_count);
+        self.sweeping.contains(&i32::from(partition.0))
     }
 }
 

@@ -1,4 +1,13 @@
-//! The sink: rows and checkpoint commit in one transaction (protocol rules 76 and 77).
+//! The PostgreSQL sink: a [`Target`] that writes the changes of a map to a table.
+//!
+//! The rows commit in one transaction with the sink's *checkpoint*, its position in the map's changes, which
+//! is a row of `embergrid_sinks`. So each change is written exactly once (protocol rule 76). Every
+//! transaction first locks that row, provided that its sequence number is still the one that this task last
+//! saw. This fences a stale task, one that has been replaced: once its successor has committed, it can write
+//! nothing (rule 77).
+//!
+//! A *mirror* is a sink with `removals = "delete"`, which also deletes rows. *Rivals* are rows of the map
+//! that share one key of the table, such as a row before and after a change of its affinity.
 
 mod batch;
 mod cell;
@@ -46,7 +55,8 @@ const POLICY: Policy = Policy {
     is_fencing_durable: true,
 };
 
-/// The most changes of a refused key that are written one by one.
+/// If the table refuses the last change of a key, at most this many of the key's latest changes are written
+/// one by one.
 const RETRIED_CHANGES: usize = 8;
 
 /// The settings of each transaction of a sink.
@@ -57,11 +67,12 @@ const TRANSACTION: &str = concat!(
     // A deferred constraint would fail the commit, where no row can be blamed.
     "SET CONSTRAINTS ALL IMMEDIATE;",
     // A commit that a crash of the server undoes would look like a lost checkpoint.
-    "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
+    "SELECT set_config('synchronous_commit', 'local', true) \
+     WHERE current_setting('synchronous_commit') = 'off'"
 );
 
-/// Checks that the tables exist or can be created, and that they can be written. Returns the warnings about
-/// the target.
+/// Checks that the tables exist or can be created, and that they can be written. It does so in a transaction
+/// that is rolled back. Returns the warnings about the target.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &PostgresConnection,
@@ -73,15 +84,13 @@ pub(crate) async fn check_sink(
         require_no_other_cluster(&session, sink, &tables).await?;
     }
     session.run("ROLLBACK").await?;
-    Ok(tables
-        .omitted
-        .into_iter()
-        .chain(tables.rounded)
-        .chain(tables.diverted)
-        .reduce(|a, b| format!("{a}; {b}")))
+
+    let warnings = [tables.omitted, tables.rounded, tables.diverted];
+    Ok(warnings.into_iter().flatten().reduce(|a, b| format!("{a}; {b}")))
 }
 
-/// Refuses a mirror whose table another cluster writes to. Even an idle sink commits every 10 s.
+/// Refuses a mirror whose table another cluster writes to. Even an idle sink commits every 10 s, so a running
+/// one has a checkpoint from the last minute. The second part of a checkpoint's id names its cluster.
 async fn require_no_other_cluster(session: &Session, sink: &SinkDefinition, tables: &Tables) -> Result<()> {
     let foreign = format!(
         "SELECT 1 FROM {} WHERE target::oid = '{}' AND split_part(id, '_', 2) <> split_part($1, '_', 2) \
@@ -91,6 +100,7 @@ async fn require_no_other_cluster(session: &Session, sink: &SinkDefinition, tabl
     if !session.exists(&foreign, &[&sink.external_name()]).await? {
         return Ok(());
     }
+
     Err(Error::conflict(format!(
         "a sink of another cluster writes to the table {}, and a mirror deletes the rows of other writers",
         tables.target
@@ -107,12 +117,14 @@ pub(crate) async fn open_target(
     let session = Server::new(&sink.options, connection)?.connect_pooled().await?;
     session.begin_pooled(TRANSACTION).await?;
     let tables = setup::prepare(&session, sink).await?;
-    // Before the commit, so that a sink that fails leaves no empty table.
+    // This is checked before the commit, so that a sink that fails leaves no empty table.
     require_same_table(&session, sink, &tables).await?;
     session.run("COMMIT").await?;
+
     status.warn(WarningKind::OmittedColumn, tables.omitted.clone());
     status.warn(WarningKind::RoundedColumn, tables.rounded.clone());
     status.warn(WarningKind::DivertedRows, tables.diverted.clone());
+
     let id = sink.external_name();
     let mirror = |marks| Mirror::new(id.clone(), marks, Statement::delete(&tables.layout, &tables.own_rows));
     let mirror = tables.marks.clone().map(mirror);
@@ -131,6 +143,7 @@ async fn require_same_table(session: &Session, sink: &SinkDefinition, tables: &T
     if sink.entry.may_skip || !session.exists(&replaced, &[&sink.external_name()]).await? {
         return Ok(());
     }
+
     let name = &sink.entry.connector.name;
     Err(Fault::Fatal(table_gone(sink).hint(format!(
         "`embergrid connector resume {name} --skip` goes on without the rows that it had; \
@@ -142,6 +155,7 @@ fn table_gone(sink: &SinkDefinition) -> Error {
     Error::conflict(format!("the table `{}` was dropped or replaced", sink.entry.spec.location()))
 }
 
+/// The connection of a sink's task to its table.
 struct TableTarget {
     session: Session,
     sink: SinkDefinition,
@@ -149,8 +163,8 @@ struct TableTarget {
     id: String,
     tables: Tables,
     mirror: Option<Mirror>,
-    /// Whether the table tells the affinities of its rows. That ends when its column alters one by more than
-    /// its case.
+    /// Whether rivals can be identified by reading the affinities of the stored rows. That ends when the
+    /// table's column alters an affinity by more than its case.
     tells_rivals: bool,
     /// The sequence number that was last read or committed.
     sequence: i64,
@@ -164,7 +178,7 @@ impl Target for TableTarget {
     }
 
     fn rivals(&self) -> Option<Rivals> {
-        self.tables.rivals.filter(|_| !self.tells_rivals)
+        if self.tells_rivals { None } else { self.tables.rivals }
     }
 
     fn has_stale_rows(&self) -> bool {
@@ -196,7 +210,8 @@ impl Target for TableTarget {
 }
 
 impl TableTarget {
-    /// Reads the checkpoint. The lock makes it wait for a commit that is in flight.
+    /// Reads the checkpoint; `None` before the first commit. `FOR SHARE` makes it wait for a commit of an
+    /// earlier task that is in flight.
     async fn load(&mut self) -> Result<Option<Checkpoint>> {
         self.session.begin_pooled(TRANSACTION).await?;
         let register = format!(
@@ -204,12 +219,14 @@ impl TableTarget {
             self.tables.checkpoints
         );
         self.session.rows(&register, &[&self.id, &self.sink.entry.connector.name]).await?;
+
         let select = format!(
             "SELECT generation, sequence, token FROM {} WHERE id = $1 FOR SHARE",
             self.tables.checkpoints
         );
         let row = self.session.rows(&select, &[&self.id]).await?.pop().ok_or_else(superseded)?;
         self.session.run("COMMIT").await?;
+
         let generation: i64 = row.try_get(0).map_err(failed)?;
         self.sequence = row.try_get(1).map_err(failed)?;
         let damaged =
@@ -228,123 +245,166 @@ impl TableTarget {
         if self.is_open {
             return Ok(());
         }
+
+        // The query finds no row if another task has committed since this one last did.
         self.session.begin_pooled(TRANSACTION).await?;
         let lock = format!(
-            "SELECT generation, sweeping, to_regclass($1)::oid, {} FROM {} WHERE id = $2 AND sequence = {} FOR UPDATE",
+            "SELECT generation, sweeping, to_regclass($1)::oid, {} FROM {} \
+             WHERE id = $2 AND sequence = {} FOR UPDATE",
             describe::signature_sql(),
             self.tables.checkpoints,
             self.sequence
         );
         let row =
             self.session.rows(&lock, &[&self.tables.target, &self.id]).await?.pop().ok_or_else(superseded)?;
-        // The statements would go on with any table of that name. The next attempt decides whether the sink
-        // fails.
-        if row.try_get::<_, Option<u32>>(2).map_err(failed)? != Some(self.tables.target_id) {
+
+        // The statements refer to the table by name, and would go on with any table of that name. The next
+        // attempt decides whether the sink fails.
+        let table_id: Option<u32> = row.try_get(2).map_err(failed)?;
+        if table_id != Some(self.tables.target_id) {
             return Err(table_gone(&self.sink));
         }
-        if row.try_get::<_, Vec<String>>(3).map_err(failed)? != self.tables.target_columns {
+
+        // The statements cast to the types that the columns had. The next attempt builds new ones.
+        let columns: Vec<String> = row.try_get(3).map_err(failed)?;
+        if columns != self.tables.target_columns {
             return Err(Error::conflict(format!(
                 "the columns of the table {} have changed",
                 self.tables.target
             )));
         }
+
         if let Some(mirror) = &mut self.mirror {
-            mirror.sweeping = row.try_get::<_, Vec<i32>>(1).map_err(failed)?.into_iter().collect();
-            // The snapshots from before a reset will never be complete.
-            if row.try_get::<_, i64>(0).map_err(failed)? != i64::from(self.sink.entry.generation) {
+            let sweeping: Vec<i32> = row.try_get(1).map_err(failed)?;
+            mirror.sweeping = sweeping.into_iter().collect();
+
+            // A reset raises the generation. The snapshots from before it will never be complete.
+            let generation: i64 = row.try_get(0).map_err(failed)?;
+            if generation != i64::from(self.sink.entry.generation) {
                 mirror.clear(&self.session).await?;
             }
         }
+
         self.is_open = true;
         Ok(())
     }
 
+    /// Implements [`Target::stored_rivals`].
     async fn find_rivals(&mut self, items: &[Item]) -> Result<Option<Vec<Key>>> {
         self.begin().await?;
         let Some(select) = &self.tables.find_rivals else { return Ok(None) };
+
         let map = &self.sink.map.map;
         let mut rows = Vec::new();
-        let mut found = Vec::new();
         for change in items.iter().filter_map(Item::upsert) {
             rows.push(self.tables.layout.cells(map, &change.row)?);
         }
-        // A key that the table refuses gets its dead letter from the upsert.
+
+        // Refused rows are ignored here: a key that the table refuses gets its dead letter from the upsert.
+        let mut found = Vec::new();
         batch::query(&self.session, select, &rows, &mut found).await?;
-        self.tells_rivals &= found.iter().all(|row| row.try_get::<_, &str>(0).is_ok());
+
+        // The query returns a row of nulls if the table would alter one of the given affinities beyond
+        // recognition.
+        if found.iter().any(|row| row.try_get::<_, &str>(0).is_err()) {
+            self.tells_rivals = false;
+        }
         let keys = found
             .iter()
             .filter_map(|row| parse_key(map.key_kind, &[row.try_get(0).ok(), row.try_get(1).ok()]));
         Ok(Some(keys.collect()))
     }
 
+    /// Writes items in order. Consecutive changes go together, up to the beginning or end of a snapshot.
     async fn write_items(&mut self, items: Vec<Item>) -> Result<Vec<Rejected>> {
         self.begin().await?;
+
         let mut changes = Vec::new();
         let mut rejected = Vec::new();
         for item in items {
-            let begun = match item {
-                Item::Change(change) => {
-                    changes.push(change);
-                    continue;
+            match item {
+                Item::Change(change) => changes.push(change),
+                Item::SnapshotBegin(partition) => {
+                    rejected.extend(self.write_changes(std::mem::take(&mut changes)).await?);
+                    if let Some(mirror) = &mut self.mirror {
+                        mirror.begin(&self.session, partition).await?;
+                    }
                 }
-                Item::SnapshotBegin(partition) => Some(partition),
-                Item::SnapshotEnd => None,
-            };
-            rejected.extend(self.write_changes(std::mem::take(&mut changes)).await?);
-            match (&mut self.mirror, begun) {
-                (Some(mirror), Some(partition)) => mirror.begin(&self.session, partition).await?,
-                (Some(mirror), None) => mirror.sweep(&self.session, &self.sink, &self.tables).await?,
-                (None, _) => {}
+                Item::SnapshotEnd => {
+                    rejected.extend(self.write_changes(std::mem::take(&mut changes)).await?);
+                    if let Some(mirror) = &mut self.mirror {
+                        mirror.sweep(&self.session, &self.sink, &self.tables).await?;
+                    }
+                }
             }
         }
+
         rejected.extend(self.write_changes(changes).await?);
         Ok(rejected)
     }
 
-    /// Writes the last change of each key. If the table refuses some, their keys go through their last
-    /// changes in order: an earlier one may be valid, or free a unique value.
+    /// Writes the last change of each key. If the table refuses one, the latest changes of that key are
+    /// written one by one, in order: an earlier one may be valid, or may free a unique value.
     async fn write_changes(&self, mut changes: Vec<Change>) -> Result<Vec<Rejected>> {
+        // Only a mirror deletes.
         changes.retain(|change| change.op != Op::Delete || self.mirror.is_some());
-        // Each change may be another row of the table.
+
+        // If the table's key has a column that can change, each change may be another row of the table, so
+        // none can be skipped.
         if !self.tables.has_stable_key {
             return self.write_together(changes).await;
         }
-        let last =
+
+        let keep_last =
             |changes, count| batch::last_of_each_key(changes, count, |change: &Change| change.row.key());
-        let rejected = self.write_together(last(changes.clone(), 1)).await?;
-        let refused: HashSet<_> = rejected.iter().map(|one| one.change.row.key()).collect();
-        changes.retain(|change| refused.contains(change.row.key()));
+        let rejected = self.write_together(keep_last(changes.clone(), 1)).await?;
+
+        // There is nothing else to try if each refused key has only the one change.
+        let refused_keys: HashSet<_> = rejected.iter().map(|rejection| rejection.change.row.key()).collect();
+        changes.retain(|change| refused_keys.contains(change.row.key()));
         if changes.len() == rejected.len() {
             return Ok(rejected);
         }
+
         // Only the outcome of a key's last change counts.
         let mut outcomes = BTreeMap::new();
-        for change in last(changes, RETRIED_CHANGES) {
+        for change in keep_last(changes, RETRIED_CHANGES) {
             let key = change.row.key().to_vec();
             outcomes.insert(key, self.write_together(vec![change]).await?);
         }
         Ok(outcomes.into_values().flatten().collect())
     }
 
-    /// Writes changes in one statement for each kind. If the table has a stable key, they are of distinct
-    /// rows.
+    /// Writes changes with one statement for the deletes and one for the upserts. If the table has a stable
+    /// key, the changes must be of distinct rows.
     async fn write_together(&self, changes: Vec<Change>) -> Result<Vec<Rejected>> {
         let (deletes, upserts): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.op == Op::Delete);
         let mut rejected = Vec::new();
-        // Deletes come first, for they may free a unique value that another row takes.
+
+        // Deletes come first, because they may free a unique value that another row takes.
         if let Some(mirror) = &self.mirror {
             let refused = batch::execute(&self.session, &mirror.delete, &self.cells(&deletes)?).await?;
             rejected.extend(blame(&deletes, refused));
         }
+
         let rows = self.cells(&upserts)?;
         let refused = batch::execute(&self.session, &self.tables.upsert, &rows).await?;
-        if let Some(mirror) = self.mirror.as_ref().filter(|mirror| !mirror.sweeping.is_empty()) {
-            let taken = (0..rows.len()).filter(|at| refused.binary_search_by_key(at, |(at, _)| *at).is_err());
-            let written: Vec<_> =
-                taken.map(|at| (upserts[at].partition, &rows[at][..self.tables.layout.keys])).collect();
+
+        // During a snapshot, a mirror marks the rows that the table has taken, so that the sweep keeps them.
+        if let Some(mirror) = &self.mirror
+            && !mirror.sweeping.is_empty()
+        {
+            let mut written = Vec::new();
+            for (index, (change, cells)) in upserts.iter().zip(&rows).enumerate() {
+                let is_refused = refused.binary_search_by_key(&index, |(row, _)| *row).is_ok();
+                if !is_refused {
+                    written.push((change.partition, &cells[..self.tables.layout.keys]));
+                }
+            }
             mirror.mark(&self.session, &written).await?;
         }
+
         rejected.extend(blame(&upserts, refused));
         Ok(rejected)
     }
@@ -353,8 +413,10 @@ impl TableTarget {
         changes.iter().map(|change| self.tables.layout.cells(&self.sink.map.map, &change.row)).collect()
     }
 
+    /// Replaces the checkpoint by compare-and-set on its sequence number, and commits the transaction.
     async fn store(&mut self, expected: Option<&Checkpoint>, next: &Checkpoint) -> Result<()> {
         self.begin().await?;
+
         let update = format!(
             "UPDATE {} SET generation = {}, sequence = {}, token = $2, sweeping = $3, target = '{}'::oid, \
              committed_at = now() WHERE id = $1 AND sequence = {} RETURNING 1",
@@ -370,14 +432,17 @@ impl TableTarget {
         if self.session.query_typed(&update, &parameters).await.map_err(failed)?.is_empty() {
             return Err(superseded());
         }
+
         self.session.run("COMMIT").await?;
-        (self.sequence, self.is_open) = (next.sequence.cast_signed(), false);
+        self.sequence = next.sequence.cast_signed();
+        self.is_open = false;
         Ok(())
     }
 }
 
+/// Turns the indexes of refused rows into the changes that they stand for.
 fn blame(changes: &[Change], refused: Vec<(usize, Error)>) -> impl Iterator<Item = Rejected> {
-    refused.into_iter().map(|(at, error)| Rejected { change: changes[at].clone(), error })
+    refused.into_iter().map(|(index, error)| Rejected { change: changes[index].clone(), error })
 }
 
 fn superseded() -> Error {

@@ -1,29 +1,41 @@
-//! Finds the columns of a table that are less precise than those of the map. It does no I/O.
+//! Finds the columns of a sink's table that are less precise than those of the map. It does no I/O.
+//!
+//! PostgreSQL silently rounds a value that is written to a column such as `numeric(10,2)`, so the sink warns
+//! the user.
 
 use embergrid_base::row::Kind;
 
 use super::layout::{Layout, type_name};
 
-/// A warning of the imprecise columns. `declared` has the name and the type of each column of the table.
+/// A warning about the imprecise columns. `declared` has the name and the type of each column of the table.
 pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)]) -> Option<String> {
-    let losses = declared.iter().filter_map(|(name, declared)| {
-        let kind = layout.column(name)?.kind;
-        Some((format!("{} `{name}` as {declared}", loss(kind, declared)?), type_name(kind)))
-    });
-    let (losses, exact): (Vec<_>, Vec<_>) = losses.unzip();
-    (!losses.is_empty()).then(|| {
-        format!("the table {table} {}: to keep every value, use {}", losses.join(", "), exact.join(", "))
-    })
+    let mut losses = Vec::new();
+    let mut exact = Vec::new();
+    for (name, declared) in declared {
+        if let Some(column) = layout.column(name)
+            && let Some(effect) = loss(column.kind, declared)
+        {
+            losses.push(format!("{effect} `{name}` as {declared}"));
+            exact.push(type_name(column.kind));
+        }
+    }
+
+    if losses.is_empty() {
+        return None;
+    }
+    Some(format!("the table {table} {}: to keep every value, use {}", losses.join(", "), exact.join(", ")))
 }
 
-/// The effect of a type, as `format_type` writes it, on precise values of a kind. A type with only a narrower
-/// range or length has none: the server refuses what exceeds it.
+/// The verb of the warning for values of `kind` in a column of type `declared`, as `format_type` writes it.
+/// `None` if no precision is lost. A type that only has a narrower range or length loses none, since the
+/// server refuses a value that exceeds it.
 fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
     let name = declared.split(['(', ' ', '[']).next()?;
     // The digits after the point are the last modifier: `numeric(10,2)`, `timestamp(0)`.
     let scale =
         declared.split_once(')').and_then(|(head, _)| head.rsplit(['(', ',']).next()?.parse::<i32>().ok());
     let has_fractions = matches!(kind, Kind::F32 | Kind::F64 | Kind::Vector(_));
+
     let rounds = match name {
         "smallint" | "integer" | "bigint" => {
             return has_fractions.then_some("does not round, but refuses fractions in");
@@ -34,6 +46,7 @@ fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
         "real" => !matches!(kind, Kind::F32 | Kind::Vector(_)),
         "double" => kind == Kind::I64,
         "halfvec" => true,
+        // The grid's timestamps have milliseconds.
         "timestamp" => scale.is_some_and(|scale| scale < 3),
         "date" => kind == Kind::Timestamp,
         _ => false,

@@ -1,4 +1,8 @@
-//! The statements that write many rows at once. It does no I/O.
+//! Builds the SQL with which a sink writes many rows at once. It does no I/O.
+//!
+//! Each statement takes one array for each column, and `unnest` turns the arrays back into rows. So its text
+//! is the same for any number of rows. `own_rows` is always the table's name, with `ONLY` if the tables that
+//! inherit from it are to be left out.
 
 use embergrid_base::row::Scalar;
 use embergrid_types::Error;
@@ -29,8 +33,8 @@ impl Statement {
         }
     }
 
-    /// Deletes by the map's key and affinity, whatever the table's key is: another row may have taken that
-    /// over.
+    /// Deletes by the map's key and affinity, whatever the table's key is: another row of the map may have
+    /// taken over the table's key meanwhile, and must stay.
     pub(super) fn delete(layout: &Layout, own_rows: &str) -> Self {
         let keys = layout.key_columns();
         Self::new(
@@ -39,12 +43,15 @@ impl Statement {
         )
     }
 
-    /// Selects the key and the affinity, as text, of the stored rows that have a given key with another
-    /// affinity. None unless the table has both columns, and is keyed by the first. `declared` has the name
-    /// and the type of each column.
+    /// Selects the *rivals* of given rows: the stored rows with the same key and another affinity, such as a
+    /// payment that has since moved to another card. It returns their keys and affinities as text.
+    ///
+    /// There is no such statement unless the table has both columns, and is keyed by the map's key alone.
+    /// `declared` has the name and the type of each column.
     ///
     /// A type such as `uuid` normalizes text. So the key is returned as it was given, and the affinity in
-    /// each of its [`spellings`]. A row of nulls says that those miss a given affinity.
+    /// each of its [`spellings`]. A row of nulls means that a given affinity is not among the spellings of
+    /// its own stored form.
     pub(super) fn find_rivals(
         layout: &Layout,
         table_key: &TableKey,
@@ -53,9 +60,14 @@ impl Statement {
     ) -> Option<Self> {
         let keys @ [key, affinity] = layout.key_columns() else { return None };
         let (_, affinity_type) = declared.iter().find(|(name, _)| *name == affinity.name)?;
+        if table_key.columns != [key.name.as_str()] {
+            return None;
+        }
+
         let stored = format!("stored.{}", quote(&affinity.name));
         let select = format!(
-            "SELECT changes.given, unnest({}) FROM {own_rows} AS stored JOIN (SELECT {}, unnest($1)) AS changes (c1, c2, given) \
+            "SELECT changes.given, unnest({}) FROM {own_rows} AS stored \
+             JOIN (SELECT {}, unnest($1)) AS changes (c1, c2, given) \
              ON stored.{} = changes.c1 AND {stored}::text <> changes.c2::text \
              UNION ALL (SELECT NULL, NULL FROM unnest($2) AS given WHERE given <> ALL ({}) LIMIT 1)",
             spellings(&stored),
@@ -63,12 +75,14 @@ impl Statement {
             quote(&key.name),
             spellings(&format!("CAST(given AS {affinity_type})"))
         );
-        (table_key.columns == [key.name.as_str()]).then(|| Self::new(vec![select], keys))
+        Some(Self::new(vec![select], keys))
     }
 
-    /// The reason not to send a row. Nulls never conflict in a unique index, so each change would add a row.
+    /// The reason not to send a row, if a column of the unique index is null in it. Nulls never conflict in a
+    /// unique index, so each change would add another row to the table.
     pub(super) fn refusal(&self, row: &Cells<'_>) -> Option<Error> {
-        let (_, name) = self.required.iter().find(|(at, _)| matches!(row[*at].value, Scalar::Null))?;
+        let (_, name) =
+            self.required.iter().find(|(column, _)| matches!(row[*column].value, Scalar::Null))?;
         Some(
             Error::invalid(format!("`{name}` is null, but part of the table's key"))
                 .hint("leave such rows out with the sink's `where`"),
@@ -87,11 +101,15 @@ pub(super) struct Upsert<'a> {
 }
 
 impl Upsert<'_> {
+    /// Builds `INSERT .. ON CONFLICT`. If the unique index has placement columns beside the key, such as the
+    /// time of a partitioned table, an `UPDATE` of the rows that have moved comes first.
     pub(super) fn statement(&self, table: &str, own_rows: &str) -> Statement {
         let index = [&self.key.columns[..], &self.key.placement].concat();
-        let action = match self.assignments(&index) {
-            none if none.is_empty() => "NOTHING".to_owned(),
-            some => format!("UPDATE SET {some}{}", self.unless_older().unwrap_or_default()),
+        let assignments = self.assignments(&index);
+        let action = if assignments.is_empty() {
+            "NOTHING".to_owned()
+        } else {
+            format!("UPDATE SET {assignments}{}", self.unless_older().unwrap_or_default())
         };
         let insert = format!(
             "INSERT INTO {table} AS stored ({}) OVERRIDING SYSTEM VALUE {} ON CONFLICT ({}) DO {action}",
@@ -100,14 +118,15 @@ impl Upsert<'_> {
             prefixed("", &index)
         );
         let steps =
-            (!self.key.placement.is_empty()).then(|| self.move_rows(own_rows)).into_iter().chain([insert]);
+            if self.key.placement.is_empty() { vec![insert] } else { vec![self.move_rows(own_rows), insert] };
+
         let columns = self.layout.columns.iter().map(|column| column.name.clone()).enumerate();
         let required = columns.filter(|(_, name)| index.contains(name)).collect();
-        Statement { required, ..Statement::new(steps.collect(), &self.layout.columns) }
+        Statement { required, ..Statement::new(steps, &self.layout.columns) }
     }
 
-    /// Updates the rows whose placement has changed, which the insert would not find. They keep the table's
-    /// other columns.
+    /// Updates the rows whose placement has changed, with which the insert would find no conflict. They keep
+    /// their values in the columns that the sink does not write.
     fn move_rows(&self, own_rows: &str) -> String {
         let TableKey { columns, placement } = self.key;
         let compare = |columns: &[String], operator: &str| {
@@ -123,6 +142,7 @@ impl Upsert<'_> {
         )
     }
 
+    /// The list after `SET`, for all columns but those in `except`.
     fn assignments(&self, except: &[String]) -> String {
         let assigned = self.layout.columns.iter().filter(|column| !except.contains(&column.name));
         assigned
@@ -131,32 +151,42 @@ impl Upsert<'_> {
             .join(", ")
     }
 
-    /// The rows of the parameters, one for each key of the table. The server compares them, as only it knows
-    /// its types' equality.
+    /// A query for the rows in the parameters, with at most one for each key of the table: `ON CONFLICT`
+    /// cannot update a row twice. The server removes the duplicates, as only it knows the equality of its
+    /// types.
     fn rows(&self) -> String {
         let columns = &self.layout.columns;
         let key = &self.key.columns;
-        if key.len() == self.map_key.len() && self.map_key.iter().all(|name| key.contains(name)) {
+        // If the table has the map's own key, the sink has already kept one change of each row.
+        let is_map_key =
+            key.len() == self.map_key.len() && self.map_key.iter().all(|name| key.contains(name));
+        if is_map_key {
             return format!("SELECT {}", unnest(columns));
         }
+
+        // Among the rows with one key, the latest event time wins, and then the last place in the batch.
         let key = prefixed("", key);
         let names = names(columns);
         let latest = self.deciding_time().map(|time| format!("{time} DESC NULLS LAST, ")).unwrap_or_default();
         format!(
-            "SELECT DISTINCT ON ({key}) {names} FROM (SELECT {}, generate_series(1, cardinality($1))) AS changes ({names}, __order) \
+            "SELECT DISTINCT ON ({key}) {names} \
+             FROM (SELECT {}, generate_series(1, cardinality($1))) AS changes ({names}, __order) \
              ORDER BY {key}, {latest}__order DESC",
             unnest(columns)
         )
     }
 
-    /// The event time, if many rows of the map share one of the table. Neither a snapshot nor a late label
-    /// comes in its order.
+    /// The quoted column of the event time, if many rows of the map share one row of the table, as in a table
+    /// with the last payment of each card. The order of arrival cannot decide between them: a snapshot is not
+    /// sorted by event time, and a late label changes an old event.
     fn deciding_time(&self) -> Option<String> {
-        self.time
-            .filter(|_| self.map_key.first().is_some_and(|key| !self.key.columns.contains(key)))
-            .map(quote)
+        let time = self.time?;
+        let row_key = self.map_key.first()?;
+        if self.key.columns.contains(row_key) { None } else { Some(quote(time)) }
     }
 
+    /// The `WHERE` clause that keeps an older event from replacing a newer one. A row may always replace its
+    /// own earlier version.
     fn unless_older(&self) -> Option<String> {
         let time = self.deciding_time()?;
         let row_key = self.map_key.first().and_then(|key| self.layout.column(key));
@@ -166,13 +196,14 @@ impl Upsert<'_> {
     }
 }
 
-/// An array of the texts that the map may have for a value of the table.
+/// An SQL array of the texts that the map may have for a value of the table: as the table prints it, and in
+/// upper case.
 fn spellings(value: &str) -> String {
     format!("ARRAY[{value}::text, upper({value}::text)]")
 }
 
-/// A select list of one array for each column. There the arrays are read in step; in `FROM`, each would first
-/// be copied.
+/// A select list that unnests one array parameter for each column. In a select list the arrays are read in
+/// step, while in `FROM` each would first be copied.
 fn unnest(columns: &[Output]) -> String {
     list(columns, |number, column| format!("unnest(${number})::{}", column.type_name))
 }

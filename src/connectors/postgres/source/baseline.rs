@@ -1,5 +1,14 @@
-//! Decides on a resync: a new snapshot, for the changes of a table that the stream does not carry row by row.
-//! It does no I/O.
+//! Decides whether a source needs a *resync*, a new snapshot of its whole table. It does no I/O.
+//!
+//! The replication stream carries changes row by row. It says nothing of the rows that come with an attached
+//! partition, of a column that `ALTER TABLE` rewrites, or of rows that match a changed `where`. So the source
+//! stores a [`Baseline`]: a [`Fingerprint`] of the table and of its own definition, from when the map last
+//! agreed with them. The fingerprint covers each *member*: the table, its partitions and its children.
+//!
+//! Comparing the baseline with the present fingerprint gives a [`Drift`], and the source's [`Policy`] turns
+//! that into a snapshot. A snapshot inserts no more than it must, because a row that the map lacks may have
+//! expired or been erased on purpose. A difference that it cannot remove safely is a [`Divergence`], which
+//! the status warns of.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +25,14 @@ pub(super) struct Baseline {
     pub(super) fingerprint: Fingerprint,
     /// The source's fields that the table had when it was last described. Losing one fails the source.
     pub(super) fields: BTreeSet<String>,
-    /// The resource version that has failed for a lost field. A later one, as after `resume`, accepts the
-    /// loss.
+    /// The resource version of the source at which it failed for a lost field. A later version, as after
+    /// `resume`, accepts the loss.
     pub(super) failed_version: Option<u64>,
     /// Whether the source began with the table's rows, and not at `latest`.
     pub(super) has_history: bool,
     /// Whether the stream has passed a change that only a resync can apply, such as `TRUNCATE`.
     pub(super) is_stale: bool,
-    /// Whether one such change may have given its row a new key.
+    /// Whether one such change may have given its row a new key, which the map then lacks.
     pub(super) has_missed_rows: bool,
     /// A difference between table and map that no resync could remove safely.
     pub(super) divergence: Option<Divergence>,
@@ -32,16 +41,18 @@ pub(super) struct Baseline {
 /// The parts of the table's and the source's definitions that determine the map's rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
+    /// The OID of the publication.
     pub(super) publication: u32,
+    /// The transaction that last changed the publication's settings.
     publication_version: u32,
     /// Whether the stream has every `TRUNCATE`.
     streams_truncates: bool,
     /// The hash of `where`, and of the numbers of the columns that it and the key read.
     filter: u64,
-    /// A hash of each column that is read, one of `columns`, one of `label_delay`, and one of each label of
-    /// an event.
+    /// Hashes of everything that determines the values of a row: each column that is read, the source's
+    /// `columns` and `label_delay`, and each label of an event.
     values: BTreeSet<u64>,
-    /// The `link`, `file`, `definition` and `selection` of each [`Member`].
+    /// The `link`, `file`, `definition` and `selection` of each [`Member`], by its OID.
     members: BTreeMap<u32, (i64, u32, i64, i64)>,
 }
 
@@ -50,7 +61,7 @@ pub(super) struct Fingerprint {
 pub(super) enum Divergence {
     /// The table may have rows that never came in the stream.
     MissingRows,
-    /// The table was not read again.
+    /// The table needed a resync, but the source's policy allows none.
     NoResync,
     /// A resync has inserted rows into a map that has had an erasure.
     ErasedRows,
@@ -64,9 +75,9 @@ pub(super) enum Policy {
     /// Of the events that the map lacks, only those of new members are inserted. Any other may have been
     /// removed.
     Extend,
-    /// A row that the map lacks may be older than the source: only the others are written.
+    /// A row that the map lacks may be older than the source, so only the rows that it has are rewritten.
     Refresh,
-    /// A snapshot would write wrong values, or dead letters.
+    /// No resync is made, since a snapshot would write wrong values, or dead letters.
     Never,
 }
 
@@ -77,7 +88,7 @@ pub(super) struct Drift {
     has_outdated_rows: bool,
     /// The table may have rows that did not come in the stream, and that cannot be told from those that did.
     has_missed_rows: bool,
-    /// The members of which the same holds.
+    /// The members that may have such rows.
     gaps: BTreeSet<u32>,
     /// The members with rows that are all new to the map.
     unread: BTreeSet<u32>,
@@ -87,17 +98,20 @@ impl Fingerprint {
     pub(super) fn of(reading: &Reading<'_>) -> Self {
         let spec = &reading.source.entry.spec;
         let publication = &reading.publication;
+
         let columns = reading.columns().map(|column| {
             let is_stored = reading.mapping.column_inputs(&column.name).next().is_some();
             format!("{}:{}:{}:{is_stored}", column.number, column.type_id, column.name)
         });
-        let selecting = Vec::from_iter(reading.selecting_columns().map(|column| column.number));
+        let selecting: Vec<_> = reading.selecting_columns().map(|column| column.number).collect();
+
         // A column that becomes a label has kept its first value so far, and now takes the table's.
         let labels: &[String] =
             if reading.mapping.puts_events { &reading.source.map.map.enrichment.labels } else { &[] };
         let expressions = std::iter::once(serde_json::json!(spec.columns).to_string())
             .chain(spec.label_delay.clone())
             .chain(labels.iter().cloned());
+
         Fingerprint {
             publication: publication.id,
             publication_version: publication.version,
@@ -107,14 +121,14 @@ impl Fingerprint {
             members: reading
                 .members
                 .iter()
-                .map(|one| (one.id, (one.link, one.file, one.definition, one.selection)))
+                .map(|member| (member.id, (member.link, member.file, member.definition, member.selection)))
                 .collect(),
         }
     }
 }
 
 impl Baseline {
-    /// The members, some of which may have left the table since.
+    /// The OIDs of the baseline's members, some of which may have left the table since.
     pub(super) fn members(&self) -> impl Iterator<Item = u32> {
         self.fingerprint.members.keys().copied()
     }
@@ -129,6 +143,8 @@ impl Baseline {
     pub(super) fn has_gap(&self, member: &Member) -> bool {
         match self.fingerprint.members.get(&member.id) {
             Some((link, ..)) => *link != member.link,
+            // A new member is streamed from its first row on only if it was created in place, and the
+            // publication covered it at once.
             None => member.is_leaf && !(member.is_native && member.is_covered),
         }
     }
@@ -139,40 +155,59 @@ impl Baseline {
         self.has_gap(member) && member.is_native && !self.fingerprint.members.contains_key(&member.id)
     }
 
+    /// The way in which this source may read its table again.
     pub(super) fn policy(&self, reading: &Reading<'_>) -> Policy {
-        let source = reading.source;
+        // The rows of a snapshot have no `@id`, and their `@time` is not that of their commit.
         let mapping = &reading.mapping;
-        match reading.owns_rows() {
-            _ if mapping.reader_of(Part::Id).is_some() || mapping.reader_of(Part::Time).is_some() => {
-                Policy::Never
-            }
-            true if self.has_history && mapping.puts_events => Policy::Extend,
-            true if self.has_history => Policy::Copy,
-            true => Policy::Refresh,
-            false if self.has_history && !source.map.map.may_have_lost_rows() => Policy::Copy,
-            false => Policy::Never,
+        if mapping.reader_of(Part::Id).is_some() || mapping.reader_of(Part::Time).is_some() {
+            return Policy::Never;
+        }
+
+        // A source that only updates rows would make a dead letter of each row that the map lacks.
+        if !reading.owns_rows() {
+            let has_all_rows = self.has_history && !reading.source.map.map.may_have_lost_rows();
+            return if has_all_rows { Policy::Copy } else { Policy::Never };
+        }
+
+        if !self.has_history {
+            Policy::Refresh
+        } else if mapping.puts_events {
+            Policy::Extend
+        } else {
+            Policy::Copy
         }
     }
 
-    /// Compares it with the table. `occupied` are the members with a [gap](Self::has_gap) that have rows.
+    /// Compares the baseline with the table's present fingerprint. `occupied` are the members with a
+    /// [gap](Self::has_gap) that have rows. `owns_rows` says whether the map must lose the rows that the
+    /// table loses.
     pub(super) fn drift(&self, now: &Fingerprint, occupied: &[&Member], owns_rows: bool) -> Drift {
         let before = &self.fingerprint;
         let mut is_refiltered = before.filter != now.filter;
         // A column that is no longer read may have been renamed, and a resync would erase its values.
         let mut has_new_values = is_refiltered || !now.values.is_subset(&before.values);
         let mut has_lost_rows = self.is_stale;
+
         for (id, (link, file, definition, selection)) in &before.members {
-            match now.members.get(id).filter(|(new_link, ..)| new_link == link) {
-                None => has_lost_rows = true,
-                // With the same columns, a new file comes from `TRUNCATE`, or from a harmless `VACUUM FULL`.
-                Some((_, new_file, new_definition, new_selection)) if new_file != file => {
-                    has_new_values |= new_definition != definition;
-                    is_refiltered |= new_selection != selection;
-                    has_lost_rows |= !now.streams_truncates;
-                }
-                Some(_) => {}
+            let Some((new_link, new_file, new_definition, new_selection)) = now.members.get(id) else {
+                // The member was dropped or detached.
+                has_lost_rows = true;
+                continue;
+            };
+
+            if new_link != link {
+                // It was attached or published again, and may have lost rows in between.
+                has_lost_rows = true;
+            } else if new_file != file {
+                // A new file with altered columns is a rewrite by `ALTER TABLE`. With the same columns, it
+                // comes from `TRUNCATE`, or from a harmless `VACUUM FULL`. Only the stream can tell these two
+                // apart.
+                has_new_values |= new_definition != definition;
+                is_refiltered |= new_selection != selection;
+                has_lost_rows |= !now.streams_truncates;
             }
         }
+
         Drift {
             has_outdated_rows: has_new_values || (has_lost_rows && owns_rows),
             has_missed_rows: (is_refiltered && self.has_history)
@@ -185,12 +220,16 @@ impl Baseline {
 }
 
 impl Drift {
-    /// The snapshot that is due, and the difference that will remain. It inserts no more than it must, since
-    /// the map may lack a row because that was removed or erased.
+    /// Returns the inserts of the snapshot that is due, if one is, and the difference that will remain. The
+    /// snapshot inserts no more than it must, since the map may lack a row because that was removed or
+    /// erased.
     pub(super) fn remedy(self, policy: Policy, has_erasures: bool) -> (Option<Inserts>, Option<Divergence>) {
         let is_incomplete = self.has_missed_rows || !self.gaps.is_empty();
+        if !self.has_outdated_rows && !is_incomplete && self.unread.is_empty() {
+            return (None, None);
+        }
+
         match policy {
-            _ if !self.has_outdated_rows && !is_incomplete && self.unread.is_empty() => (None, None),
             Policy::Copy => {
                 let inserts =
                     if self.has_missed_rows { Inserts::All } else { Inserts::Of(&self.unread | &self.gaps) };
@@ -209,26 +248,30 @@ impl Drift {
 }
 
 impl Divergence {
-    /// The warning of the source `name`.
+    /// The warning in the status of the source `name`.
     pub(super) fn warning(self, name: &str) -> String {
         let problem = match self {
             Divergence::ErasedRows => {
                 return format!(
-                    "a resync has inserted rows that the map lacked, which may include erased ones: delete those in the table, and erase \
-                     them again; `embergrid connector resume {name} --skip` ends this warning"
+                    "a resync has inserted rows that the map lacked, which may include erased ones: delete \
+                     those in the table, and erase them again; `embergrid connector resume {name} --skip` \
+                     ends this warning"
                 );
             }
             Divergence::MissingRows => {
-                "the map may lack rows that never came as changes: a partition or child was attached, or the publication, a key or `where` \
-                 has changed. They cannot be told from rows that have left the map or are older than the source"
+                "the map may lack rows that never came as changes: a partition or child was attached, or \
+                 the publication, a key or `where` has changed. They cannot be told from rows that have \
+                 left the map or are older than the source"
             }
             Divergence::NoResync => {
-                "the map may differ from the table after a TRUNCATE, or a change of partitions, columns or `where`. The source does \
-                 not resync by itself, since it reads `@id` or `@time`, or updates rows that the map may lack"
+                "the map may differ from the table after a TRUNCATE, or a change of partitions, columns or \
+                 `where`. The source does not resync by itself, since it reads `@id` or `@time`, or \
+                 updates rows that the map may lack"
             }
         };
         format!(
-            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows (with `--force` also those that may have expired or been erased); \
+            "{problem}: `embergrid connector reset {name} --to earliest` reads all rows (with `--force` \
+             also those that may have expired or been erased); \
              `embergrid connector resume {name} --skip` accepts the difference"
         )
     }

@@ -1,5 +1,13 @@
-//! Decodes the messages of `pgoutput`: it follows transactions, numbers their changes, and passes them to the
-//! [`Reconciler`].
+//! Decodes the messages of `pgoutput`, PostgreSQL's logical replication protocol, into records for a map.
+//!
+//! The server sends each committed transaction as `Begin`, its changes, and `Commit`. [`Changes`] numbers the
+//! changes, so that each has an offset, made of the commit's LSN and that number, which is the same whenever
+//! the stream is read again. It passes those of the source's tables to the [`Reconciler`], which holds
+//! records back so that the map does not show the intermediate states of a transaction.
+//!
+//! Some messages cannot be handled here. A change that cannot be applied row by row, such as `TRUNCATE`, sets
+//! `is_stale`, which asks for a *resync*: a new snapshot of the table. One that needs the caller to act
+//! first, such as a change of an unknown table, sets an [`Obstacle`].
 
 use bytes::Buf;
 use embergrid_catalog::DeleteEffect;
@@ -22,7 +30,7 @@ use crate::{
     source::{Context, Item},
 };
 
-/// PostgreSQL counts microseconds from the year 2000.
+/// The start of the year 2000 in Unix milliseconds. PostgreSQL counts microseconds from then.
 const EPOCH_MS: i64 = 946_684_800_000;
 
 /// The decoder of one replication stream.
@@ -38,12 +46,12 @@ pub(super) struct Changes<'a> {
     pub(super) begun: Vec<u32>,
     /// The commit time of the latest transaction.
     pub(super) time: Option<Timestamp>,
-    /// Whether a change was passed that only a resync can apply. That must be recorded before any watermark
-    /// passes it.
+    /// Whether a change was passed that only a resync can apply. The caller must record that before the
+    /// source's stored position moves past the change, or a restart would forget it.
     pub(super) is_stale: bool,
     /// Whether one such change may have given its row a new key.
     pub(super) has_missed_rows: bool,
-    /// While it is set, no event may follow.
+    /// While this is set, the caller must not pass further events.
     pub(super) obstacle: Option<Obstacle>,
 }
 
@@ -64,7 +72,7 @@ pub(super) enum Obstacle {
 struct Transaction {
     id: u32,
     commit_lsn: u64,
-    /// The number of its present change.
+    /// The number of its present change, from 0.
     change: u64,
     /// Set from its commit until its deletes are released.
     end_lsn: Option<u64>,
@@ -119,12 +127,14 @@ impl<'a> Changes<'a> {
 
     /// Takes the records that are final, and the offset up to which there are no others.
     pub(super) fn take(&mut self) -> (Vec<Item>, Offset) {
+        // Any other obstacle ends the stream, so no commit will come to release the held versions of rows.
         if !matches!(self.obstacle, None | Some(Obstacle::UnknownTable(_))) {
             self.release_versions();
         }
         self.reconciler.queue.take()
     }
 
+    /// Decodes the next event of the replication connection.
     pub(super) fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Keepalive(lsn) if self.transaction.is_none() => {
@@ -132,12 +142,13 @@ impl<'a> Changes<'a> {
             }
             Event::Keepalive(_) => {}
             Event::Oversized(payload) => {
+                // A message that was cut off becomes a dead letter. Its table's OID follows the tag byte.
                 self.release_versions();
-                let at = self.next_change()?;
+                let transaction = self.next_change()?;
                 let table = payload.get(1..5).map_or(0, |mut id| id.get_u32());
-                if self.role(table, at).is_applied() {
+                if self.role(table, transaction).is_applied() {
                     self.reconciler.queue.push(Item {
-                        offset: at.offset(Step::Write),
+                        offset: transaction.offset(Step::Write),
                         decoded: Err(too_long()),
                         payload,
                         context: Context::None,
@@ -145,13 +156,15 @@ impl<'a> Changes<'a> {
                 }
             }
             Event::Data(data) => {
-                // Only changes count, since descriptions of tables differ from one connection to the next.
-                if matches!(data.first(), Some(b'I' | b'U' | b'D'))
-                    && self.reconciler.queue.count_change(data.len())
-                {
+                // Only inserts, updates and deletes count towards the limit on held versions. Descriptions of
+                // tables differ from one connection to the next, and a second read must release at the same
+                // places.
+                let is_row_change = matches!(data.first(), Some(b'I' | b'U' | b'D'));
+                if is_row_change && self.reconciler.queue.count_change(data.len()) {
                     self.release_versions();
                 }
-                // The parser's own error might quote a row.
+
+                // The parser's own error is dropped, since it might quote a row.
                 let parsed = self.parser.parse_wal_message_bytes(data);
                 self.handle_message(parsed.map_err(|_| unexpected("a malformed change"))?.message)?;
             }
@@ -212,11 +225,16 @@ impl<'a> Changes<'a> {
         self.reconciler.queue.release_versions();
     }
 
+    /// Handles `TRUNCATE`, which does not list its rows. A map that mirrors the table needs a resync to
+    /// remove them.
     fn truncate(&mut self, tables: &[u32]) -> Result<()> {
-        let at = self.next_change()?;
-        if !self.is_new(at) || !tables.iter().any(|table| self.role(*table, at).is_applied()) {
+        let transaction = self.next_change()?;
+        if !self.is_new(transaction)
+            || !tables.iter().any(|table| self.role(*table, transaction).is_applied())
+        {
             return Ok(());
         }
+
         if self.reading.removes_rows() {
             self.is_stale = true;
         } else {
@@ -225,15 +243,24 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
+    /// Handles an insert, an update or a delete.
     fn change(&mut self, table: u32, tuples: Tuples<'_>) -> Result<()> {
-        let at = self.next_change()?;
-        let role = self.role(table, at);
-        if role == Role::Foreign || (role.is_applied() && !self.admit(table, at, tuples)?) {
+        let transaction = self.next_change()?;
+        let role = self.role(table, transaction);
+        if role == Role::Foreign {
             return Ok(());
         }
-        let is_new = self.is_new(at);
-        self.is_stale |=
-            is_new && (role == Role::Unread || (role == Role::Dropped && self.reading.removes_rows()));
+        if role.is_applied() && !self.admit(table, transaction, tuples)? {
+            return Ok(());
+        }
+
+        // A resync has to insert the rows of a table that the stream leaves out, and to remove those of a
+        // table that has been dropped.
+        let is_new = self.is_new(transaction);
+        let needs_resync = role == Role::Unread || (role == Role::Dropped && self.reading.removes_rows());
+        if is_new && needs_resync {
+            self.is_stale = true;
+        }
 
         // A delete that is only counted must not count again when the log is read again.
         let ignores_deletes = self.reading.mapping.deletes == DeleteEffect::Ignored;
@@ -246,8 +273,8 @@ impl<'a> Changes<'a> {
             relation: self.relations.get(table)?,
             table,
             role,
-            commit_lsn: at.commit_lsn,
-            number: at.change,
+            commit_lsn: transaction.commit_lsn,
+            number: transaction.change,
             time: self.time,
         };
         match tuples {
@@ -259,35 +286,36 @@ impl<'a> Changes<'a> {
         .map_err(Scratch::failed)
     }
 
-    /// Whether a change can be applied. If not, it is an obstacle, or is left to a resync.
-    fn admit(&mut self, table: u32, at: Transaction, tuples: Tuples<'_>) -> Result<bool> {
-        match tuples {
-            Tuples::Update { .. } | Tuples::Delete(_) if !self.relations.get(table)?.has_old_key => {
-                if self.is_new(at) {
-                    self.is_stale = true;
-                    self.has_missed_rows |= matches!(tuples, Tuples::Update { .. });
-                    self.obstacle = (!self.relations.identifies_rows).then_some(Obstacle::NoIdentity);
-                }
-                Ok(false)
-            }
-            _ => Ok(true),
+    /// Whether a change can be applied, which an update or a delete without the old key cannot. Such a change
+    /// is left to a resync. It is also an obstacle if the table's replica identity still lacks the key.
+    fn admit(&mut self, table: u32, transaction: Transaction, tuples: Tuples<'_>) -> Result<bool> {
+        if matches!(tuples, Tuples::Insert(_)) || self.relations.get(table)?.has_old_key {
+            return Ok(true);
         }
+
+        if self.is_new(transaction) {
+            self.is_stale = true;
+            self.has_missed_rows |= matches!(tuples, Tuples::Update { .. });
+            self.obstacle = if self.relations.identifies_rows { None } else { Some(Obstacle::NoIdentity) };
+        }
+        Ok(false)
     }
 
-    fn role(&self, table: u32, at: Transaction) -> Role {
-        self.relations.role(table, at.id, at.commit_lsn)
+    fn role(&self, table: u32, transaction: Transaction) -> Role {
+        self.relations.role(table, transaction.id, transaction.commit_lsn)
     }
 
+    /// Counts a change. Returns the transaction with the number of that change.
     fn next_change(&mut self) -> Result<Transaction> {
         let transaction =
             self.transaction.as_mut().ok_or_else(|| unexpected("a change outside a transaction"))?;
-        let at = *transaction;
+        let current = *transaction;
         transaction.change += 1;
-        Ok(at)
+        Ok(current)
     }
 
-    /// Whether a change is read for the first time.
-    fn is_new(&self, at: Transaction) -> bool {
-        at.offset(Step::Write) > self.reconciler.queue.reached
+    /// Whether the transaction's present change is read for the first time.
+    fn is_new(&self, transaction: Transaction) -> bool {
+        transaction.offset(Step::Write) > self.reconciler.queue.reached
     }
 }

@@ -1,4 +1,11 @@
-//! The requirements of a source on the server, the role and the table.
+//! Checks the requirements of a PostgreSQL source on the server, the role and the table.
+//!
+//! The checks run when a source is applied, and most run again whenever it describes its table. Some refuse
+//! the source, and others return a warning for its status. Each message says how to mend the problem.
+//!
+//! A *member* is the table, one of its partitions or one of its children, and a *leaf* is a member that
+//! stores rows. Its *replica identity* is the set of columns whose old values come with an update or a
+//! delete.
 
 use embergrid_api::resource::source::Start;
 use embergrid_catalog::DeleteEffect;
@@ -24,13 +31,18 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
     let slot = reading.source.external_name();
     let is_named = !publication::is_own(reading.source);
     let members = members::array(reading.members.iter().map(|member| member.id));
+
+    // A source with a named publication needs no privilege to create one.
     let may_create = format!("{is_named} OR has_database_privilege(current_database(), 'CREATE')");
     let owns = format!(
-        "{is_named} OR (SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class WHERE oid = ANY({members}))"
+        "{is_named} OR (SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class \
+         WHERE oid = ANY({members}))"
     );
     let name_one = format!(
         "let the owner run `CREATE PUBLICATION NAME FOR TABLE {table}`, and set `publication = \"NAME\"`"
     );
+
+    // Each requirement is an SQL condition, the problem if it is false, and the remedy.
     let requirements = [
         (
             "current_setting('wal_level') = 'logical'",
@@ -61,6 +73,7 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
             "raise `max_replication_slots`, or drop a slot that is no longer used".to_owned(),
         ),
     ];
+
     for (condition, problem, remedy) in requirements {
         if !session.exists(&format!("SELECT 1 WHERE {condition}"), &[&slot]).await? {
             return Err(Error::invalid(problem).hint(remedy));
@@ -88,7 +101,13 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
             quote(&name)
         )));
     }
-    reading.members.iter().filter(|member| member.is_leaf).try_for_each(|member| leaf(reading, member))?;
+
+    for member in &reading.members {
+        if member.is_leaf {
+            leaf(reading, member)?;
+        }
+    }
+
     if session.exists("SELECT 1 WHERE row_security_active($1)", &[table]).await? {
         return Err(Error::invalid(format!(
             "row-level security applies to the role's queries of `{}`, but not to replication",
@@ -98,14 +117,17 @@ pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()
             "run `ALTER ROLE ... BYPASSRLS`, and select rows with `where` or a row filter of the publication",
         ));
     }
+
     let mapping = &reading.mapping;
     let layout = reading.table_layout();
     let Some(input) = mapping.inputs().iter().find(|input| mapping.expects(input) && !layout.has(input))
     else {
         return Ok(());
     };
-    Err(Error::invalid(format!("the table `{}` has no column `{}`", reading.location(), input.name))
-        .hint("name another one in `columns` or `where`; generated columns, and those that the publication omits, are not replicated"))
+    Err(Error::invalid(format!("the table `{}` has no column `{}`", reading.location(), input.name)).hint(
+        "name another one in `columns` or `where`; generated columns, and those that the \
+             publication omits, are not replicated",
+    ))
 }
 
 /// Refuses a member whose changes are not streamed.
@@ -114,6 +136,7 @@ fn leaf(reading: &Reading<'_>, member: &Member) -> Result<()> {
     let name = publication::name(reading.source);
     let is_own = publication::is_own(reading.source);
     let subject = subject(reading, member);
+
     let (problem, remedy) = match member.published_as {
         _ if !member.is_logged => (
             format!("{subject} is not written to the WAL"),
@@ -138,11 +161,14 @@ fn leaf(reading: &Reading<'_>, member: &Member) -> Result<()> {
     Err(Error::invalid(problem).hint(remedy))
 }
 
+/// Names a member in a message.
 fn subject(reading: &Reading<'_>, member: &Member) -> String {
-    let kind = match reading.table.is_partitioned {
-        _ if member.id == reading.table.id => "table",
-        true => "partition",
-        false => "child table",
+    let kind = if member.id == reading.table.id {
+        "table"
+    } else if reading.table.is_partitioned {
+        "partition"
+    } else {
+        "child table"
     };
     format!("the {kind} `{}`", member.name)
 }
@@ -154,12 +180,14 @@ pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
     if publication.omits("update") && publication.omits("delete") {
         return Ok(());
     }
+
     for member in without_old_rows(reading) {
-        let mut columns = keys.iter().map(|at| &reading.table.columns[*at].name);
+        let mut columns = keys.iter().map(|key| &reading.table.columns[*key].name);
         if let Some(column) = columns.find(|column| !member.identity.contains(column)) {
             let subject = subject(reading, member);
             return Err(Error::invalid(format!(
-                "the updates and deletes of {subject} lack the old `{column}`, which identifies a row of the map"
+                "the updates and deletes of {subject} lack the old `{column}`, which identifies a row of \
+                 the map"
             ))
             .hint(member.full_identity_hint()));
         }
@@ -167,7 +195,7 @@ pub(super) fn identity(reading: &Reading<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The members whose changes disclose at most the old key.
+/// The members whose updates and deletes carry at most the old key, and not the whole old row.
 fn without_old_rows<'r>(reading: &'r Reading<'_>) -> impl Iterator<Item = &'r Member> {
     let is_via_root = reading.publication.is_via_root;
     reading.members.iter().filter(move |member| {
@@ -183,11 +211,12 @@ fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
     if !mapping.puts_events || !mapping.is_key_a_field() || reading.publication.omits("update") {
         return None;
     }
+
     let member = without_old_rows(reading)
         .find(|member| reading.filter_columns().any(|column| !member.identity.contains(&column.name)))?;
     Some(format!(
-        "the updates of {} do not tell whether the old row passed `where`, so one that makes a row pass it is skipped, and is no \
-         event: {}",
+        "the updates of {} do not tell whether the old row passed `where`, so one that makes a row pass it \
+         is skipped, and is no event: {}",
         subject(reading, member),
         member.full_identity_hint()
     ))
@@ -198,12 +227,14 @@ pub(super) fn unidentified_deletes(reading: &Reading<'_>) -> Option<String> {
     if reading.mapping.deletes != DeleteEffect::TakesLabelsBack || reading.publication.omits("delete") {
         return None;
     }
+
     let layout = reading.table_layout();
     let keys: Vec<usize> = reading.mapping.key_inputs().filter_map(|input| layout.column(input)).collect();
     let member = without_old_rows(reading)
-        .find(|member| keys.iter().any(|at| !member.identity.contains(&reading.table.columns[*at].name)))?;
+        .find(|member| keys.iter().any(|key| !member.identity.contains(&reading.table.columns[*key].name)))?;
     Some(format!(
-        "the deletes of {} lack the map's key or affinity, so each is a dead letter, and its label stays: {}",
+        "the deletes of {} lack the map's key or affinity, so each is a dead letter, and its label \
+         stays: {}",
         subject(reading, member),
         member.full_identity_hint()
     ))
@@ -213,19 +244,26 @@ pub(super) fn unidentified_deletes(reading: &Reading<'_>) -> Option<String> {
 pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Vec<String>> {
     const STANDBY: &str =
         r"SELECT 1 WHERE current_setting('synchronous_standby_names') ~* ('\*|\m' || $1 || '\M')";
+
     let name = publication::name(reading.source);
-    let is_needed =
-        |operation: &str| operation != "delete" || reading.mapping.deletes != DeleteEffect::Ignored;
-    let omitted = ["insert", "update", "delete"]
-        .into_iter()
-        .filter(|operation| is_needed(operation) && reading.publication.omits(operation));
-    let mut warnings: Vec<_> = omitted
-        .map(|operation| format!("the publication `{name}` omits {operation}s, so the map misses them: add `{operation}` to its `publish`"))
-        .chain(ambiguous_updates(reading))
-        .collect();
+    let mut warnings = Vec::new();
+    for operation in ["insert", "update", "delete"] {
+        let is_needed = operation != "delete" || reading.mapping.deletes != DeleteEffect::Ignored;
+        if is_needed && reading.publication.omits(operation) {
+            warnings.push(format!(
+                "the publication `{name}` omits {operation}s, so the map misses them: add `{operation}` to \
+                 its `publish`"
+            ));
+        }
+    }
+
+    if let Some(warning) = ambiguous_updates(reading) {
+        warnings.push(warning);
+    }
+
     if session.exists(STANDBY, &[APPLICATION]).await? {
-        let warning = "`synchronous_standby_names` matches the source, so a commit that has waited 30 s for a standby may return without \
-             one: list the standbys by name";
+        let warning = "`synchronous_standby_names` matches the source, so a commit that has waited 30 s \
+             for a standby may return without one: list the standbys by name";
         warnings.push(warning.to_owned());
     }
     Ok(warnings)
@@ -233,13 +271,16 @@ pub(super) async fn setup(session: &Session, reading: &Reading<'_>) -> Result<Ve
 
 /// Warns if two rows of the table can have the key of one row of the map, even only within a statement.
 pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Result<Option<String>> {
-    const UNIQUE: &str = "SELECT 1 FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique AND indimmediate \
-         AND indpred IS NULL AND (indkey::int2[])[0:indnkeyatts - 1] \
+    const UNIQUE: &str = "SELECT 1 FROM pg_index WHERE indrelid = to_regclass($1) AND indisunique \
+         AND indimmediate AND indpred IS NULL AND (indkey::int2[])[0:indnkeyatts - 1] \
          <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = indrelid AND $2::jsonb ? attname::text)";
+
     let takes_labels_back = reading.mapping.deletes == DeleteEffect::TakesLabelsBack;
     if !(reading.owns_rows() || takes_labels_back) || !reading.mapping.is_key_a_field() {
         return Ok(None);
     }
+
+    // The key is unique if some unique index has only columns of the map's key and affinity.
     let fields: Vec<_> = reading.mapping.key_inputs().map(|input| input.name.as_str()).collect();
     let key = fields.first().copied().unwrap_or_default();
     let all = serde_json::json!(fields).to_string();
@@ -256,23 +297,25 @@ pub(super) async fn unique_key(session: &Session, reading: &Reading<'_>) -> Resu
         "rows with one key overwrite, and can remove, each other in the map"
     };
     Ok(Some(format!(
-        "`{key}` has no unique index, or only a deferrable one: {effect}. Ignore this if the application keeps keys unique, as it must \
-         across partitions"
+        "`{key}` has no unique index, or only a deferrable one: {effect}. Ignore this if the application \
+         keeps keys unique, as it must across partitions"
     )))
 }
 
-/// Warns of the fields that the table lacks now. Records from before a rename still have them, and so show
-/// nothing.
+/// Warns of the fields that the table lacks now. Decoding alone may not reveal them: after a rename, the
+/// records from before it still have the field.
 pub(super) fn absent_columns(reading: &Reading<'_>) -> Option<String> {
     let mapping = &reading.mapping;
     let layout = reading.table_layout();
     let absent = mapping.inputs().iter().filter(|input| mapping.warns_without(input) && !layout.has(input));
     let names: Vec<_> = absent.map(|input| input.name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "the table `{}` has no column for `{}`, or only one that is generated or not in the publication",
-            reading.location(),
-            names.join("`, `")
-        )
-    })
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the table `{}` has no column for `{}`, or only one that is generated or not in the publication",
+        reading.location(),
+        names.join("`, `")
+    ))
 }

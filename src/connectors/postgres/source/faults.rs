@@ -1,4 +1,4 @@
-//! The reasons why a source stops for its user, with their remedies.
+//! The errors at which a PostgreSQL source stops until its user acts, each with its remedy.
 
 use embergrid_types::Error;
 
@@ -17,6 +17,8 @@ pub(super) fn slot_lost(source: &SourceDefinition) -> Fault {
     )
 }
 
+/// The fault of a source that has missed changes for good. The user chooses between reading the table again
+/// and going on without them.
 pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
     let name = &source.entry.connector.name;
     Fault::Fatal(Error::conflict(problem.to_owned()).hint(format!(
@@ -25,11 +27,12 @@ pub(super) fn missing(source: &SourceDefinition, problem: &str) -> Fault {
     )))
 }
 
+/// The fault of a source that reads a column which has been renamed or dropped.
 pub(super) fn lost_field(source: &SourceDefinition, field: &str) -> Fault {
     let name = &source.entry.connector.name;
     let table = source.entry.spec.location();
     Fault::Fatal(Error::conflict(format!("the table `{table}` no longer has `{field}`")).hint(format!(
-        "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with nulls, \
-         unless the field is required or the source names it"
+        "apply the source with the new name in `columns`; `embergrid connector resume {name}` goes on with \
+         nulls, unless the field is required or the source names it"
     )))
 }

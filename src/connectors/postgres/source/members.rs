@@ -1,4 +1,10 @@
-//! The members of a table: itself, its partitions and the tables that inherit from it, at any depth.
+//! Describes the *members* of a source's table: the table itself, its partitions and the tables that inherit
+//! from it, at any depth.
+//!
+//! The source reads all members as one table, but PostgreSQL stores and publishes each on its own. The source
+//! checks each one, and compares descriptions to notice what its stream does not carry, such as an attached
+//! partition or a rewritten column. The hashes in a description are mostly taken over `xmin`, the transaction
+//! that last wrote a row of the catalog.
 //!
 //! The members are read from the catalog's tables, since `pg_partition_tree` and `pg_publication_tables` take
 //! locks.
@@ -17,10 +23,13 @@ pub(super) struct Member {
     pub(super) name: String,
     /// Whether the table stores rows, which a partitioned table does not.
     pub(super) is_leaf: bool,
+    /// Whether the table's changes are written to the WAL, unlike those of an unlogged or foreign table.
     pub(super) is_logged: bool,
     /// Whether the table was created as a partition or a child, and not attached later.
     pub(super) is_native: bool,
     pub(super) has_primary_key: bool,
+    /// Whether the table has `REPLICA IDENTITY FULL`, so that its updates and deletes carry the whole old
+    /// row.
     pub(super) has_full_identity: bool,
     /// Whether any publication lists its columns, or those of an ancestor.
     pub(super) has_column_list: bool,
@@ -38,13 +47,14 @@ pub(super) struct Member {
     pub(super) published_as: Option<u32>,
     /// Whether the table is published through an ancestor, its schema or `FOR ALL TABLES`.
     pub(super) is_covered: bool,
-    /// The row of `pg_publication_rel` with its row filter.
+    /// The OID of the row of `pg_publication_rel` that has its row filter, if one applies.
     pub(super) filter: Option<u32>,
     /// The publication's column list for it.
     pub(super) published_columns: Option<Vec<String>>,
 }
 
 impl Member {
+    /// Whether the table has a replica identity: the columns by which the stream identifies an old row.
     /// Without one, the server refuses updates and deletes while the table is published.
     pub(super) fn has_identity(&self) -> bool {
         self.has_full_identity || !self.identity.is_empty()
@@ -52,11 +62,10 @@ impl Member {
 
     /// The advice for getting whole old rows.
     pub(super) fn full_identity_hint(&self) -> String {
-        let first = match self.has_column_list {
-            true => {
-                "remove the table's column lists from all publications, or its updates will fail, and then "
-            }
-            false => "",
+        let first = if self.has_column_list {
+            "remove the table's column lists from all publications, or its updates will fail, and then "
+        } else {
+            ""
         };
         format!("{first}run `ALTER TABLE {} REPLICA IDENTITY FULL`", self.name)
     }
@@ -65,8 +74,11 @@ impl Member {
     pub(super) async fn may_have_rows(&self, session: &Session) -> Result<bool> {
         const READABLE: &str =
             "SELECT 1 WHERE has_table_privilege($1::oid, 'SELECT') AND NOT row_security_active($1::oid)";
-        Ok(!session.exists(READABLE, &[&self.id.to_string()]).await?
-            || session.exists(&format!("SELECT 1 FROM ONLY {} LIMIT 1", self.name), &[]).await?)
+        let is_readable = session.exists(READABLE, &[&self.id.to_string()]).await?;
+        if !is_readable {
+            return Ok(true);
+        }
+        session.exists(&format!("SELECT 1 FROM ONLY {} LIMIT 1", self.name), &[]).await
     }
 }
 
@@ -74,8 +86,8 @@ impl Member {
 const TREE: &str = "WITH RECURSIVE tree(id, path) AS (SELECT to_regclass($1)::oid, '' \
      UNION SELECT inhrelid, path || ' ' || i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = id)";
 
-/// Describes the members, the table itself first. `columns` are those of [`Member::definition`] and
-/// [`Member::selection`].
+/// Describes the members, the table itself first. `columns` has the names of the columns that are hashed into
+/// [`Member::definition`], and then those for [`Member::selection`].
 pub(super) async fn describe(
     session: &Session,
     table: &Table,
@@ -83,13 +95,20 @@ pub(super) async fn describe(
     publication: &Publication,
 ) -> Result<Vec<Member>> {
     let Publication { id, has_all_tables, is_via_root, .. } = publication;
-    let (schemas, filter, list) = match publication.supports_filters {
-        true => ("pg_publication_namespace", "entry.prqual", "entry.prattrs::int2[]"),
-        false => ("(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)", "NULL", "NULL::int2[]"),
+
+    // Before version 15 there are no published schemas, row filters or column lists. Placeholders stand in
+    // for them.
+    let (schemas, filter, list) = if publication.supports_filters {
+        ("pg_publication_namespace", "entry.prqual", "entry.prattrs::int2[]")
+    } else {
+        ("(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)", "NULL", "NULL::int2[]")
     };
-    // `is_native`: attaching a table updates the catalog rows of its inherited columns, but never that of a
-    // system column. So does a default. Where a snapshot reads all its rows anyway, it suffices that one
-    // transaction has created and attached it.
+
+    // The catalog does not record whether a member was created in place or attached, so `is_native` infers
+    // it. Attaching a table updates the catalog rows of its inherited columns, but never that of a system
+    // column. So a member is native if one command has written both. Setting a default updates such a row
+    // too, so one unchanged column is enough. Where a snapshot reads all of a member's rows anyway, it
+    // suffices that one transaction has created and attached it.
     let query = format!(
         "{TREE} SELECT c.oid::int8 AS id, c.oid::regclass::text AS name, relkind <> 'p' AS is_leaf,
            relkind <> 'f' AND relpersistence = 'p' AS is_logged,
@@ -126,11 +145,12 @@ pub(super) async fn describe(
          LEFT JOIN pg_publication_rel entry ON entry.prpubid = {id}::oid AND entry.prrelid = listed.published_as
          WHERE relpersistence <> 't' ORDER BY path <> '', c.oid"
     );
+
     let [read, selecting] = columns.map(|names| serde_json::json!(names).to_string());
     session.records(&query, &[&table.name, &read, &selecting]).await
 }
 
-/// Whether a table is a member now; none if it was dropped.
+/// Whether the table with the OID `id` is a member now; `None` if it was dropped.
 pub(super) async fn includes(session: &Session, table: &Table, id: u32) -> Result<Option<bool>> {
     let query = format!("{TREE} SELECT oid IN (SELECT id FROM tree) FROM pg_class WHERE oid = {id}::oid");
     Ok(session.values(&query, &[&table.name]).await?.pop())

@@ -1,4 +1,9 @@
-//! The source: it creates the slot ([`seek`]), and then reads snapshots and changes ([`follow`]).
+//! The PostgreSQL source, which reads a table into a map by logical replication. This file has its entry
+//! points.
+//!
+//! A new or reset source first creates its replication slot ([`seek`]). It then follows the table
+//! ([`follow`]): it streams the changes from the slot ([`stream`]), and reads a [`snapshot`] of all rows at
+//! the start and whenever the table changes in a way that the stream does not carry ([`baseline`]).
 
 mod baseline;
 mod changes;
@@ -44,16 +49,20 @@ pub(crate) async fn check_source(
     let server = Server::new(&source.options, connection)?;
     let session = server.connect().await?;
     let reading = Reading::new(&session, source).await?.ok_or_else(|| faults::no_table(source))?;
+
     check::start(&reading, source.entry.spec.start)?;
     check::server(&session, &reading, &connection.user).await?;
     check::table(&session, &reading).await?;
     check::identity(&reading)?;
+
     let mut warnings = check::setup(&session, &reading).await?;
     warnings.extend(check::unique_key(&session, &reading).await?);
     warnings.extend(check::unidentified_deletes(&reading));
+
     let scan = Scan::begin(&server, &session, &reading, Some(preview)).await?;
     let items = snapshot::preview(&reading, scan).await?;
-    Ok(Checked { items, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })
+    let warning = if warnings.is_empty() { None } else { Some(warnings.join("; ")) };
+    Ok(Checked { items, warning })
 }
 
 /// Reads a table until an error.
@@ -61,9 +70,11 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     let source = &task.definition;
     let server = Server::new(&source.options, connection)?;
     let session = server.connect().await?;
+
     if let Some(seek) = task.seek() {
         seek::run(task, &session, seek).await?;
     }
+
     let (id, split) = splits::stream(task).ok_or_else(|| faults::slot_lost(source))?;
     let writer = task.open(id, &split).await?;
     Follower { task, server: &server, session: &session, writer, polled_fields: Default::default() }
@@ -71,8 +82,11 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
         .await
 }
 
-/// Measures the WAL that the slot keeps, and unpublishes the tables that lose their replica identity, for
-/// ever. It holds no session in between, which would be in the way of the maintenance for which a source is
+/// Watches the database for ever, even while the source is paused or has failed. It measures the WAL that the
+/// slot keeps. It also takes tables that lose their replica identity out of the source's own publication,
+/// since the server would refuse their updates and deletes.
+///
+/// It holds no session between two rounds, which would be in the way of the maintenance for which a source is
 /// paused.
 pub(crate) async fn watch_source(
     source: &SourceDefinition,
@@ -87,7 +101,8 @@ pub(crate) async fn watch_source(
             }
             Slot::new(&session, source).wal_bytes().await
         };
-        // A running source reports the same errors.
+
+        // Errors are dropped here, since a running source reports the same ones.
         let wal_bytes = measured.await.ok().flatten();
         status.update(|observed| observed.wal_bytes = wal_bytes);
         tokio::time::sleep(WATCH_INTERVAL).await;
@@ -105,6 +120,7 @@ pub(crate) async fn clean_up_source(
         let session = Server::new(&source.options, connection)?.connect().await?;
         Slot::new(&session, source).remove().await
     };
+
     let name = source.external_name();
     let remedy = format!(
         "it keeps WAL: run `SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION IF EXISTS {name}`"

@@ -1,18 +1,19 @@
 //! The overlap of snapshot and stream: the transactions that commit after the stream's position, and before
 //! the table is read.
 //!
-//! Their rows come twice. A state map ends up the same. An event map leaves them out of the stream: an older
-//! version of a row would take back the labels that the snapshot has set, and a row that has expired in
-//! between would be a second event.
+//! Their rows come twice, once in the snapshot and once in the stream. A state map, in which each write
+//! replaces the row, ends up the same. An event map, in which a new row is an event, leaves them out of the
+//! stream: an older version of a row would take back the labels that the snapshot has set, and a row that has
+//! expired in between would be a second event.
 
 use serde::{Deserialize, Serialize};
 
-/// The transactions that are visible in a snapshot. Ids have the 32 bits of the stream.
+/// The transactions that are visible in a snapshot. Their ids are truncated to 32 bits, as in the stream.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Overlap {
     /// All have committed before this LSN, so ids that have wrapped around since are not mistaken for theirs.
     end_lsn: u64,
-    /// The first id that had not ended.
+    /// The first transaction id from which on none had ended.
     xmax: u32,
     /// The earlier ids that were in progress.
     running: Vec<u32>,
@@ -23,11 +24,12 @@ impl Overlap {
     pub(super) const DESCRIBE: &str =
         "SELECT (pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::text || ':' || pg_current_snapshot()::text";
 
-    /// Reads a description.
+    /// Parses the result of [`DESCRIBE`](Self::DESCRIBE).
     pub(super) fn parse(text: &str) -> Option<Self> {
         let id = |text: &str| text.parse::<u64>().ok().map(|id| id as u32);
         let mut parts = text.split(':');
         let end_lsn = parts.next()?.parse().ok()?;
+        // `xmin` is skipped: `xmax` and the running ids decide what is visible.
         let xmax = id(parts.nth(1)?)?;
         let running = parts.next()?.split_terminator(',').map(id).collect::<Option<_>>()?;
         Some(Overlap { end_lsn, xmax, running })
@@ -35,9 +37,9 @@ impl Overlap {
 
     /// Whether the snapshot has the rows of a committed transaction.
     pub(super) fn contains(&self, id: u32, commit_lsn: u64) -> bool {
-        commit_lsn < self.end_lsn
-            && id.wrapping_sub(self.xmax).cast_signed() < 0
-            && !self.running.contains(&id)
+        // Ids wrap around, so they are compared by their signed distance.
+        let precedes_xmax = id.wrapping_sub(self.xmax).cast_signed() < 0;
+        commit_lsn < self.end_lsn && precedes_xmax && !self.running.contains(&id)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The replication stream, for `tests/fuzz`.
+//! Lets `tests/fuzz` feed arbitrary bytes to the decoder of the replication stream, without a server.
 
 use bytes::Bytes;
 use embergrid_core::partition::RecordOp;
@@ -27,6 +27,7 @@ impl Probe {
             mapping: self.0.mapping()?,
             domains: Domains::default(),
         };
+
         let mut changes = Changes::new(&reading, Offset::new(0), Scope::default());
         for message in messages {
             if changes.handle(Event::Data(Bytes::copy_from_slice(message))).is_err() {
@@ -39,6 +40,7 @@ impl Probe {
                 changes.relations.set_role(id, Role::Member);
             }
         }
+
         let decoded = changes.reconciler.queue.items.into_iter().filter_map(|item| item.decoded.transpose());
         Ok(decoded.map(|decoded| decoded.map(Some).and_then(Self::parts)).collect())
     }

@@ -1,4 +1,8 @@
-//! A source with the description of its table.
+//! [`Reading`]: the definition of a source, joined with a description of its table from the server's catalog.
+//!
+//! The checks, the snapshot and the stream all work from one. It does not follow later changes of the table,
+//! so the source makes a new one after each. Its *mapping* turns a row into a write to the map, and the
+//! mapping's *inputs* are the fields that it reads.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +29,7 @@ pub(super) struct Reading<'a> {
     pub(super) source: &'a SourceDefinition,
     /// The table, with only the columns that are published.
     pub(super) table: Table,
+    /// The table itself, its partitions and its children.
     pub(super) members: Vec<Member>,
     pub(super) publication: Publication,
     pub(super) mapping: Mapping,
@@ -32,29 +37,39 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// None if the table does not exist. It reads only the catalog, and locks no table.
+    /// Describes the source's table; `None` if it does not exist. This reads only the catalog, and locks no
+    /// table.
     pub(super) async fn new(session: &Session, source: &'a SourceDefinition) -> Result<Option<Self>> {
         let Some(table) = Table::find(session, source.entry.spec.location()).await? else { return Ok(None) };
         let (domains, publication) =
             tokio::try_join!(Domains::load(session), Publication::describe(session, source))?;
         let mut reading =
             Reading { source, table, members: Vec::new(), publication, domains, mapping: source.mapping()? };
+
         let columns: Vec<_> = reading.columns().map(|column| column.name.as_str()).collect();
         let selecting: Vec<_> = reading.selecting_columns().map(|column| column.name.as_str()).collect();
         reading.members =
             members::describe(session, &reading.table, [&columns, &selecting], &reading.publication).await?;
+
+        // A column counts as published only if every column list has it.
         for list in reading.members.iter().filter_map(|member| member.published_columns.as_ref()) {
             reading.table.columns.retain(|column| list.contains(&column.name));
         }
-        Ok(Some(reading).filter(|reading| !reading.members.is_empty()))
+
+        // There are no members if the table has been dropped since the first query.
+        if reading.members.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(reading))
     }
 
     /// As [`Reading::new`], after bringing the source's own publication up to date.
     pub(super) async fn published(session: &Session, source: &'a SourceDefinition) -> Result<Option<Self>> {
         while let Some(reading) = Reading::new(session, source).await? {
-            if !publication::withdraw(session, &reading).await?
-                && !publication::extend(session, &reading).await?
-            {
+            // A change of the publication outdates the description, so the loop goes on until there is none.
+            let has_changed = publication::withdraw(session, &reading).await?
+                || publication::extend(session, &reading).await?;
+            if !has_changed {
                 return Ok(Some(reading));
             }
         }
@@ -77,11 +92,12 @@ impl<'a> Reading<'a> {
         self.source.map.map.enrichment.labels.iter().filter(is_read).cloned().collect()
     }
 
-    /// A source that only sets columns does not own the rows.
+    /// Whether the source puts whole rows. A source that only sets columns does not own the rows.
     pub(super) fn owns_rows(&self) -> bool {
         self.source.entry.spec.write == WriteMode::Put
     }
 
+    /// Whether other tables inherit from the table, without being its partitions.
     pub(super) fn has_children(&self) -> bool {
         !self.table.is_partitioned && self.members.len() > 1
     }
@@ -93,7 +109,7 @@ impl<'a> Reading<'a> {
             .columns
             .iter()
             .enumerate()
-            .filter(move |(at, _)| layout.reads(*at))
+            .filter(move |(index, _)| layout.reads(*index))
             .map(|(_, column)| column)
     }
 
@@ -111,8 +127,8 @@ impl<'a> Reading<'a> {
         self.mapping.filter_inputs().filter_map(move |input| Some(&self.table.columns[layout.column(input)?]))
     }
 
-    /// The columns that a change must identify its old row by: those of the map's key and affinity, unless
-    /// the source never looks for an old row in the map, or can do without.
+    /// The indexes of the columns whose old values an update or a delete must carry: those of the map's key
+    /// and affinity. There are none if the source never looks for an old row in the map, or can do without.
     pub(super) fn key_columns(&self, layout: &Layout) -> Vec<usize> {
         match self.mapping.deletes {
             DeleteEffect::RemovesRow | DeleteEffect::SetsLabel => {
@@ -133,16 +149,18 @@ impl<'a> Reading<'a> {
             .collect()
     }
 
-    /// A field that one layout has, and another lacks.
+    /// A field that `known` has, and `layout` lacks.
     pub(super) fn lacked_field(&self, known: &Layout, layout: &Layout) -> Option<String> {
         let mut inputs = self.mapping.inputs().iter();
         inputs.find(|input| known.has(input) && !layout.has(input)).map(|input| input.name.clone())
     }
 
+    /// The layout of rows with these columns, each given by its name and the OID of its type.
     pub(super) fn layout(&self, columns: &[(&str, u32)]) -> Layout {
         Layout::new(&self.mapping, &self.domains, columns)
     }
 
+    /// The layout of rows with the table's present columns.
     pub(super) fn table_layout(&self) -> Layout {
         let columns = self.table.columns.iter().map(|column| (column.name.as_str(), column.type_id));
         self.layout(&columns.collect::<Vec<_>>())

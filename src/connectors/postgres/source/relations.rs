@@ -1,4 +1,13 @@
-//! The tables of a replication stream, and what their changes mean to the source.
+//! Tracks the tables that appear in a replication stream, and what their changes mean to the source.
+//!
+//! Before the first change of a table, and again after DDL, the server sends a `Relation` message with the
+//! table's columns and its replica identity (the columns whose old values come with an update or a delete).
+//! That describes the table as it was at that point of the WAL, which may differ from what the catalog says
+//! now.
+//!
+//! Each table also has a [`Role`]. A *member* is the source's table, or one of its partitions or children.
+//! The *baseline* is the stored description of the members from when the map last agreed with them, and a
+//! *resync* is a new snapshot of the table.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +43,7 @@ pub(super) enum Role {
 }
 
 impl Role {
+    /// Whether the stream applies the changes of such a table to the map.
     pub(super) fn is_applied(self) -> bool {
         matches!(self, Role::Member | Role::Dropped)
     }
@@ -57,7 +67,7 @@ pub(super) struct Relations<'a> {
     reading: &'a Reading<'a>,
     roles: BTreeMap<u32, Role>,
     described: BTreeMap<u32, Relation>,
-    /// The last snapshot. In an event map its overlap is left out.
+    /// The last snapshot. For an event map, the stream leaves out the transactions that it already contained.
     snapshot: Option<Snapshot>,
     described_lsn: u64,
     /// Whether the replica identities of all members had the map's key when the table was described.
@@ -73,13 +83,15 @@ pub(super) struct Relation {
     pub(super) renamed: Option<String>,
     /// Whether the table's replica identity has the columns of the map's key and affinity.
     pub(super) has_old_key: bool,
+    /// Whether an update or a delete carries the old values of all fields that the source reads.
     has_old_row: bool,
     /// The columns of old tuples that tell apart rows with one key; none if keys are unique.
     identity: Option<Vec<usize>>,
 }
 
 impl Relation {
-    /// The id of a tuple of this table. `old` has the values that it leaves out.
+    /// A hash that tells a tuple from other rows with the same key of the map. `old` supplies the unchanged
+    /// values that the tuple leaves out.
     pub(super) fn row_id(&self, table: u32, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
         let Some(identity) = &self.identity else { return RowId::MIN };
         RowId::MIN | self.layout.tuple(tuple, old).hash(identity, table.into())
@@ -96,11 +108,14 @@ impl<'a> Relations<'a> {
         reading: &'a Reading<'a>,
         Scope { baseline, snapshot, described_lsn, shares_keys, .. }: Scope,
     ) -> Self {
+        // A member whose rows are left to a snapshot is only skipped if the source will ever take one.
         let resyncs = baseline.policy(reading) != Policy::Never;
-        let present = reading.members.iter().map(|member| {
-            (member.id, if resyncs && baseline.is_unread(member) { Role::Unread } else { Role::Member })
-        });
-        let roles = baseline.members().map(|id| (id, Role::Member)).chain(present).collect();
+        let mut roles: BTreeMap<_, _> = baseline.members().map(|id| (id, Role::Member)).collect();
+        for member in &reading.members {
+            let role = if resyncs && baseline.is_unread(member) { Role::Unread } else { Role::Member };
+            roles.insert(member.id, role);
+        }
+
         Relations {
             reading,
             roles,
@@ -117,16 +132,15 @@ impl<'a> Relations<'a> {
         let is_copied = self.reading.mapping.puts_events && self.is_copied(table, transaction, commit_lsn);
         match self.roles.get(&table) {
             Some(Role::Member) if is_copied => Role::Copied,
-            role => role.copied().unwrap_or(Role::Foreign),
+            Some(role) => *role,
+            None => Role::Foreign,
         }
     }
 
     /// Whether the last snapshot has inserted the rows that a transaction wrote to a table.
     fn is_copied(&self, table: u32, transaction: u32, commit_lsn: u64) -> bool {
-        self.snapshot.as_ref().is_some_and(|Snapshot { overlap, inserts, .. }| {
-            overlap.as_ref().is_some_and(|overlap| overlap.contains(transaction, commit_lsn))
-                && inserts.contains(table)
-        })
+        let Some(Snapshot { overlap: Some(overlap), inserts, .. }) = &self.snapshot else { return false };
+        overlap.contains(transaction, commit_lsn) && inserts.contains(table)
     }
 
     pub(super) fn set_role(&mut self, table: u32, role: Role) {
@@ -137,7 +151,8 @@ impl<'a> Relations<'a> {
         self.described.get(&table).ok_or_else(|| unexpected("a change of a table that it has not described"))
     }
 
-    /// Takes the description of a table from the transaction that commits at `commit_lsn`.
+    /// Records the description of a table from the transaction that commits at `commit_lsn`. Returns an
+    /// obstacle if the table is unknown, or has lost a field.
     pub(super) fn describe(
         &mut self,
         table: u32,
@@ -148,32 +163,48 @@ impl<'a> Relations<'a> {
         let reading = self.reading;
         let types: Vec<_> = columns.iter().map(|column| (&*column.name, column.type_id)).collect();
         let layout = reading.layout(&types);
+
+        // `lacked` is a field that the catalog's description has, and this one does not. A field also counts
+        // as lost if the stream's previous description had it.
         let lacked = reading.lacked_field(&reading.table_layout(), &layout);
-        let lost =
-            lacked.clone().or_else(|| reading.lacked_field(&self.described.get(&table)?.layout, &layout));
-        // Under the name of the root come the old tuples of the partitions, whatever their identities are.
+        let lost = match (&lacked, self.described.get(&table)) {
+            (Some(field), _) => Some(field.clone()),
+            (None, Some(previous)) => reading.lacked_field(&previous.layout, &layout),
+            (None, None) => None,
+        };
+
+        // With `publish_via_partition_root`, the old tuples of all partitions come under the name of the
+        // root. They follow each partition's replica identity, whatever this description says.
         let is_mixed =
             reading.publication.is_via_root && reading.members.iter().any(|member| !member.has_full_identity);
-        // A column that is not read can be added or rewritten without a resync, and would change the ids of
-        // all rows.
-        let identifies = |at: &usize| {
-            if has_full_identity { !is_mixed && layout.reads(*at) } else { columns[*at].is_key() }
+        let has_old_row = has_full_identity && !is_mixed && lacked.is_none();
+        let has_key_columns = reading
+            .key_columns(&layout)
+            .into_iter()
+            .all(|column| has_full_identity || columns[column].is_key());
+        let has_old_key = has_key_columns && (self.identifies_rows || !is_mixed);
+
+        // Of a full identity, only the columns that are read count. Any other can be added or rewritten
+        // without a resync, and would change the ids of all rows.
+        let identifies = |column: &usize| {
+            if has_full_identity { !is_mixed && layout.reads(*column) } else { columns[*column].is_key() }
         };
-        let relation = Relation {
-            identity: self.shares_keys.then(|| (0..columns.len()).filter(identifies).collect()),
-            has_old_key: reading
-                .key_columns(&layout)
-                .into_iter()
-                .all(|at| has_full_identity || columns[at].is_key())
-                && (self.identifies_rows || !is_mixed),
-            has_old_row: has_full_identity && !is_mixed && lacked.is_none(),
-            renamed: lacked.filter(|_| types.iter().any(|(name, _)| reading.table.column(name).is_none())),
-            layout,
-        };
-        self.described.insert(table, relation);
-        match self.roles.get(&table) {
-            Some(_) => lost.filter(|_| commit_lsn >= self.described_lsn).map(Obstacle::LostField),
-            None => Some(Obstacle::UnknownTable(table)),
+        let identity =
+            if self.shares_keys { Some((0..columns.len()).filter(identifies).collect()) } else { None };
+
+        // A missing field beside a column that the table no longer has looks like a rename.
+        let is_renamed =
+            lacked.is_some() && types.iter().any(|(name, _)| reading.table.column(name).is_none());
+        let renamed = if is_renamed { lacked } else { None };
+        self.described.insert(table, Relation { layout, renamed, has_old_key, has_old_row, identity });
+
+        if !self.roles.contains_key(&table) {
+            return Some(Obstacle::UnknownTable(table));
         }
+        // A transaction from before the catalog was read may simply be older than the column.
+        if commit_lsn < self.described_lsn {
+            return None;
+        }
+        lost.map(Obstacle::LostField)
     }
 }

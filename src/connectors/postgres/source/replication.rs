@@ -1,4 +1,10 @@
-//! A connection in logical replication mode, which tokio-postgres does not have.
+//! A client for PostgreSQL's streaming replication protocol in logical mode, which tokio-postgres does not
+//! support.
+//!
+//! [`start`] connects, logs in and sends `START_REPLICATION`. From then on both sides send `CopyData`
+//! messages. The [`Receiver`] gets the changes, still encoded by the `pgoutput` plugin, and keepalives. The
+//! [`Sender`] reports how far the source has come, as an LSN (a position in the WAL). The formats are in the
+//! chapter "Streaming Replication Protocol" of PostgreSQL's manual.
 
 use std::{io, sync::Arc};
 
@@ -33,6 +39,8 @@ use crate::{
 const HEADER_BYTES: usize = 5;
 /// The tag, two LSNs and a time that precede the data of `XLogData`.
 const XLOG_HEADER_BYTES: usize = 25;
+/// The space that is reserved for each read from the socket. It is also the part of an oversized message that
+/// is kept.
 const READ_BYTES: usize = 64 << 10;
 
 trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -43,7 +51,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 pub(super) enum Event {
     /// A message of `pgoutput`.
     Data(Bytes),
-    /// The beginning of such a message that is too long.
+    /// The beginning of a message of `pgoutput` that is too long to keep.
     Oversized(Bytes),
     /// The server has decoded the WAL up to this LSN.
     Keepalive(u64),
@@ -66,12 +74,14 @@ pub(super) async fn start(
     from: u64,
 ) -> Result<(Receiver, Sender)> {
     let (mut receiver, mut sender) = server.in_time(log_in(server)).await?;
+
     let name = quote(publication).replace('\'', "''");
     let command = format!(
         "START_REPLICATION SLOT {slot} LOGICAL {} (proto_version '1', publication_names '{name}')",
         PgLsn::from(from)
     );
     sender.send(|out| frontend::query(&command, out)).await?;
+
     loop {
         let frame = receiver.frame().await?;
         // `CopyBothResponse`, which postgres-protocol does not know.
@@ -82,24 +92,29 @@ pub(super) async fn start(
     }
 }
 
+/// Opens the socket. PostgreSQL negotiates TLS in plain text first: the server answers `S` if it agrees.
 async fn open(server: &Server<'_>) -> io::Result<Box<dyn Socket>> {
     let mut socket = TcpStream::connect((server.spec.host.as_str(), server.spec.port())).await?;
     socket.set_nodelay(true)?;
     let Some(tls) = &server.tls else { return Ok(Box::new(socket)) };
+
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
     socket.write_all(&request).await?;
     if socket.read_u8().await? != b'S' {
         return Err(io::Error::other("the server does not support TLS"));
     }
+
     let name = ServerName::try_from(server.spec.host.clone()).map_err(io::Error::other)?;
     Ok(Box::new(TlsConnector::from(Arc::new(tls.clone())).connect(name, socket).await?))
 }
 
+/// Connects in replication mode, and answers the server's requests for authentication until it is ready.
 async fn log_in(server: &Server<'_>) -> Result<(Receiver, Sender)> {
     let (reading, writing) = tokio::io::split(open(server).await.map_err(|error| from_network(&error))?);
     let mut receiver = Receiver { socket: reading, frames: Frames::default() };
     let mut sender = Sender(writing);
+
     let parameters = [
         ("user", server.spec.user.as_str()),
         ("database", server.spec.database.as_str()),
@@ -109,6 +124,7 @@ async fn log_in(server: &Server<'_>) -> Result<(Receiver, Sender)> {
         ("options", SETTINGS),
     ];
     sender.send(|out| frontend::startup_message(parameters, out)).await?;
+
     let password = || {
         let missing =
             || Error::invalid("PostgreSQL asks for a password").hint("set `password` in the connection");
@@ -138,14 +154,17 @@ async fn log_in(server: &Server<'_>) -> Result<(Receiver, Sender)> {
     }
 }
 
+/// Authenticates by SCRAM-SHA-256, without channel binding.
 async fn scram(receiver: &mut Receiver, sender: &mut Sender, password: &[u8]) -> Result<()> {
     let invalid = || unexpected("an invalid message of SCRAM");
     let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
+
     sender.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)).await?;
     let Message::AuthenticationSaslContinue(body) = receiver.frame().await?.parse()? else {
         return Err(invalid());
     };
     scram.update(body.data()).map_err(|_| invalid())?;
+
     sender.send(|out| frontend::sasl_response(scram.message(), out)).await?;
     let Message::AuthenticationSaslFinal(body) = receiver.frame().await?.parse()? else {
         return Err(invalid());
@@ -188,8 +207,8 @@ impl Receiver {
 impl Sender {
     /// Sends a standby status update. With `flushed`, the server may drop the WAL before that LSN.
     ///
-    /// A second update in the same write takes that LSN back. A client that has one can become the
-    /// synchronous standby, and commits would wait for it.
+    /// A second update in the same write then reports the flushed LSN as unknown again. A client with a
+    /// flushed LSN can become the synchronous standby, and the application's commits would wait for it.
     pub(super) async fn report(
         &mut self,
         received: u64,
@@ -200,12 +219,17 @@ impl Sender {
             let mut body = BytesMut::new();
             body.put_u8(b'r');
             // Written, flushed, applied, and the time. Zero stands for unknown.
-            [written, flushed, 0, 0].into_iter().for_each(|field| body.put_u64(field));
+            for field in [written, flushed, 0, 0] {
+                body.put_u64(field);
+            }
             body.put_u8((wants_reply && flushed == 0).into());
             frontend::CopyData::new(body).map(|data| data.write(out))
         };
+
         self.send(|out| {
-            flushed.map_or(Ok(()), |flushed| update(flushed, flushed, out))?;
+            if let Some(flushed) = flushed {
+                update(flushed, flushed, out)?;
+            }
             update(received, 0, out)
         })
         .await
@@ -230,19 +254,24 @@ struct Frames {
 /// A message with its header.
 struct Frame {
     bytes: BytesMut,
+    /// Whether `bytes` is only the beginning of the message.
     is_cut: bool,
 }
 
 impl Frames {
+    /// The next message, or `None` if more bytes are needed.
     fn next(&mut self) -> Result<Option<Frame>> {
         let dropped = self.excess.min(self.buffer.len());
         self.buffer.advance(dropped);
         self.excess -= dropped;
+
+        // The length counts itself, but not the tag before it.
         let Some(mut length) = self.buffer.get(1..HEADER_BYTES) else { return Ok(None) };
         let total = length.get_u32() as usize + 1;
         if total < HEADER_BYTES {
             return Err(unexpected("a message with an invalid length"));
         }
+
         let kept = if total > MAX_RECORD_BYTES { READ_BYTES } else { total };
         if self.buffer.len() < kept {
             return Ok(None);
@@ -257,24 +286,34 @@ impl Frame {
         self.bytes[0]
     }
 
-    /// An `ErrorResponse` becomes the error.
+    /// Parses the message. An `ErrorResponse` becomes the error.
     fn parse(mut self) -> Result<Message> {
         let message = Message::parse(&mut self.bytes).ok().flatten();
         let message = message.ok_or_else(|| unexpected("a malformed message"))?;
         let Message::ErrorResponse(body) = &message else { return Ok(message) };
+
         let field = |tag| {
             let field = body.fields().find(|field| Ok(field.type_() == tag)).ok().flatten();
             field.map(|field| String::from_utf8_lossy(field.value_bytes()).into_owned()).unwrap_or_default()
         };
+        // The field `C` is the SQLSTATE, and `M` the message.
         Err(from_server(&field(b'C'), &field(b'M')))
     }
 
+    /// The event in a message of the stream; `None` for one without, such as a notice.
     fn into_event(self) -> Result<Option<Event>> {
         match self.tag() {
+            // `CopyData`.
             b'd' => {}
+            // `CopyDone` or `CommandComplete`.
             b'c' | b'C' => return Err(lost("the server has ended the replication stream")),
-            _ => return self.parse().map(|_| None),
+            _ => {
+                self.parse()?;
+                return Ok(None);
+            }
         }
+
+        // `CopyData` wraps a keepalive (`k`) or `XLogData` (`w`).
         let body = self.bytes.freeze().slice(HEADER_BYTES..);
         match (body.first(), body.get(1..9)) {
             (Some(b'k'), Some(mut lsn)) => Ok(Some(Event::Keepalive(lsn.get_u64()))),

@@ -1,4 +1,9 @@
-//! Decodes a dead letter again, from the present state of its row in the table.
+//! Retries the dead letters of a PostgreSQL source, the changes that it could not apply.
+//!
+//! The row may have changed since its letter was written, and the old values must not overwrite the new ones.
+//! So the letter keeps only the row's key, and a retry reads the present row from the table. If the map's key
+//! is not a field of the row, or the source reads `@id`, the letter instead keeps all columns that the source
+//! reads, and those are decoded again.
 
 use bytes::Bytes;
 use embergrid_api::resource::connection::PostgresConnection;
@@ -28,7 +33,7 @@ use crate::{
     },
 };
 
-/// A lookup holds a lock that DDL waits for, and may have no index.
+/// The query for a row has a timeout, since it holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
 
 /// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters
@@ -37,19 +42,23 @@ pub(super) fn asks_origin(mapping: &Mapping) -> bool {
     mapping.is_key_a_field() && mapping.reader_of(Part::Id).is_none()
 }
 
+/// Decodes letters by reading their rows from the table.
 struct Lookup<'a> {
     session: Session,
     reading: Reading<'a>,
     layout: Layout,
+    /// The query for all rows, to which the condition on the key is added.
     select: String,
 }
 
+/// Connects, and describes the table for one retry.
 pub(crate) async fn retry_decoder<'a>(
     source: &'a SourceDefinition,
     connection: &PostgresConnection,
 ) -> Result<Box<dyn RetryDecoder + 'a>> {
     let session = Server::new(&source.options, connection)?.connect().await?;
     session.run(SETTINGS).await?;
+
     let reading = Reading::new(&session, source).await?.ok_or_else(|| faults::no_table(source))?;
     super::check::table(&session, &reading).await?;
     let select = scan::select(&session, &reading).await?;
@@ -65,6 +74,7 @@ impl RetryDecoder for Lookup<'_> {
             if let Err(error) = self.check_kept(&columns) {
                 return Ok(error.into());
             }
+
             let found = if self.is_current() { self.find(&columns, operation).await? } else { Vec::new() };
             let id = Id { table: self.reading.location(), offset: offset.unwrap_or_default() };
             let metadata = Metadata { time, id: Some(&id), ..Metadata::of(id.table) };
@@ -86,58 +96,71 @@ impl RetryDecoder for Lookup<'_> {
 }
 
 impl Lookup<'_> {
+    /// Fails if the letter lacks a column that its retry needs.
     fn check_kept(&self, kept: &Headers) -> Result<()> {
-        let needed = self.layout.kept.iter();
-        match needed.map(|at| &self.reading.table.columns[*at].name).find(|name| kept.last(name).is_none()) {
-            Some(name) => Err(Error::invalid(format!("the change lacks the column `{name}`"))
-                .hint("update the row in the table again, and remove the letter")),
-            None => Ok(()),
+        for &column in &self.layout.kept {
+            let name = &self.reading.table.columns[column].name;
+            if kept.last(name).is_none() {
+                return Err(Error::invalid(format!("the change lacks the column `{name}`"))
+                    .hint("update the row in the table again, and remove the letter"));
+            }
         }
+        Ok(())
     }
 
+    /// The row of the columns that the letter has kept. All others are null.
     fn kept_row<'a>(&'a self, kept: &'a Headers) -> Row<'a> {
         self.layout.row(self.reading.table.columns.iter().map(|column| kept.last(&column.name).flatten()))
     }
 
-    /// The condition that a field has the letter's value. The rest of its document may have changed.
+    /// The SQL condition that a field has the letter's value.
     fn condition(&self, input: &Input, kept: &Headers) -> Option<String> {
         let column = &self.reading.table.columns[self.layout.column(input)?];
         let value = format!("t.{}", quote(&column.name));
         let Some(text) = kept.last(&column.name).flatten() else { return Some(format!("{value} IS NULL")) };
+
         let literal = format!("'{}'", String::from_utf8_lossy(text).replace('\'', "''"));
         if !matches!(column.type_name.as_str(), "json" | "jsonb") {
             return Some(format!("{value} = {literal}"));
         }
+
+        // In a JSON document only the field is compared, since the rest may have changed.
         let (_, path) = input.splits().find(|(name, _)| *name == column.name)?;
-        Some(
-            [value, literal]
-                .map(|document| scan::follow(format!("{document}::jsonb"), path))
-                .join(" IS NOT DISTINCT FROM "),
-        )
+        let sides = [value, literal].map(|document| scan::follow(format!("{document}::jsonb"), path));
+        Some(sides.join(" IS NOT DISTINCT FROM "))
     }
 
-    /// Up to two rows with the letter's key. An invalid affinity may have been corrected since, and is left
-    /// out.
+    /// Reads the rows with the letter's key. Two are enough to show that the key is ambiguous.
     async fn find(&self, kept: &Headers, operation: Operation) -> Result<Vec<Scanned>> {
+        // If the letter's key and affinity do not decode, the affinity may have been corrected in the table
+        // since, and is left out of the condition.
         let mapping = &self.reading.mapping;
         let is_exact = operation == Operation::Delete
             || mapping.remove(&Metadata::of(self.reading.location()), &self.kept_row(kept)).is_ok();
         let inputs: Vec<_> =
             if is_exact { mapping.key_inputs().collect() } else { mapping.id_inputs().collect() };
+
         let mut query = format!("{} WHERE true", self.select);
         for input in inputs {
-            query.extend(self.condition(input, kept).map(|condition| format!(" AND {condition}")));
+            if let Some(condition) = self.condition(input, kept) {
+                query += &format!(" AND {condition}");
+            }
         }
+
         let messages = match self.session.simple_query(&format!("{query} LIMIT 2")).await {
+            Ok(messages) => messages,
             // The column has another type by now, in which no row can have that value.
             Err(error) if rejection(&error).is_some() => Vec::new(),
-            messages => messages.map_err(failed)?,
+            Err(error) => return Err(failed(error)),
         };
-        let row =
-            |message| if let SimpleQueryMessage::Row(row) = message { Some(Scanned(row)) } else { None };
-        Ok(messages.into_iter().filter_map(row).collect())
+        let rows = messages.into_iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(Scanned(row)),
+            _ => None,
+        });
+        Ok(rows.collect())
     }
 
+    /// The writes of a retry, given the rows that were `found` in the table under the letter's key.
     fn writes(
         &self,
         metadata: &Metadata<'_>,
@@ -146,7 +169,8 @@ impl Lookup<'_> {
         found: &[Scanned],
     ) -> Writes {
         let row = match found {
-            // The change that has removed the row, or changed its key, is in the stream.
+            // The row is gone. The change that has removed it, or changed its key, is in the stream, so there
+            // is nothing to do.
             [] if self.is_current() && operation != Operation::Delete => {
                 return Writes { removal: None, write: None };
             }
@@ -159,6 +183,8 @@ impl Lookup<'_> {
                     .into();
             }
         };
+
+        // A delete whose key is back in the table becomes an update to the present row.
         let change = match operation {
             Operation::Insert => Change::Insert(&row),
             Operation::Delete if found.is_empty() => Change::Delete(Old::Key(&row)),

@@ -1,4 +1,8 @@
-//! Maps the tuples of one change to records, without regard to the other changes of its transaction.
+//! Maps the tuples of one streamed change to records for the map, through the source's mapping.
+//!
+//! A change is seen here in isolation. The reconciler, which relates the changes of a transaction to each
+//! other, calls this code through [`TupleChange`]. One change yields up to two records, a removal and a
+//! write: an update of the key, for example, removes the old row and writes the new one.
 
 use bytes::Bytes;
 use embergrid_core::reconciler::{Mapped, RowId, Step, TupleChange, position};
@@ -58,6 +62,7 @@ impl TupleChange for RowChange<'_> {
         let id = self.id();
         let before = old.map(|old| layout.tuple(old, None));
         let after = layout.tuple(new, old);
+
         let old = before.as_ref().map_or(Old::Unknown, |old| self.relation.old(old));
         let mut writes =
             self.reading.mapping.change(&self.metadata(&id), Change::Update { old, new: &after });
@@ -92,6 +97,7 @@ impl TupleChange for RowChange<'_> {
 }
 
 impl RowChange<'_> {
+    /// The records of a change: the removal of the old row, and the write of the new one.
     fn records(&self, writes: Writes, old: &Row<'_>, new: &Row<'_>) -> [Option<Item>; 2] {
         let item = |row: &Row<'_>, operation, step, decoded: Result<Option<Decoded>>| {
             row.item(operation, self.time, self.offset(step), decoded)
@@ -135,7 +141,7 @@ fn predates(field: &str) -> Error {
         .hint("`embergrid connector retry` reads the row from the table again")
 }
 
-/// The `@id` of a change.
+/// The `@id` of a change, which a mapping can read as a unique key: `TABLE:OFFSET`.
 pub(super) struct Id<'a> {
     pub(super) table: &'a str,
     pub(super) offset: Offset,

@@ -1,4 +1,8 @@
-//! From the text of a table's columns to the fields of a record.
+//! Presents a row of a table as the fields that a source's mapping reads.
+//!
+//! PostgreSQL sends every value as text, both in a snapshot and in the replication stream. The mapping asks
+//! for *inputs*, which are names or paths such as `doc.items[1]`. A [`Layout`] resolves each input to a
+//! column once for all rows. A [`Row`] borrows the text, and converts a value only when it is asked for.
 
 use std::{borrow::Cow, cell::OnceCell, collections::BTreeMap};
 
@@ -31,7 +35,8 @@ impl Domains {
         pairs.collect::<std::result::Result<_, _>>().map(Domains).map_err(failed)
     }
 
-    /// The built-in type that values are parsed as. Any other is text.
+    /// The built-in type as which values of a type are parsed. A domain resolves to its base type, and any
+    /// other user-defined type to text.
     fn resolve(&self, type_id: u32) -> Type {
         let bases = std::iter::successors(Some(type_id), |id| self.0.get(id).copied());
         bases.take(self.0.len() + 1).find_map(Type::from_oid).unwrap_or(Type::TEXT)
@@ -41,7 +46,8 @@ impl Domains {
 /// The columns of a row, and the one that each input of a mapping reads.
 pub(super) struct Layout {
     columns: Vec<(String, Type)>,
-    /// The column, and the number of steps of the input's path that its name takes up.
+    /// For each input, the index of its column, and the number of steps of its path that the column's name
+    /// takes up. The remaining steps lead into the value.
     by_input: Vec<Option<(usize, usize)>>,
     /// The columns that a dead letter keeps for its retry.
     pub(super) kept: Vec<usize>,
@@ -52,6 +58,7 @@ impl Layout {
         let mut columns: Vec<_> =
             columns.iter().map(|(name, id)| ((*name).to_owned(), domains.resolve(*id))).collect();
         let by_input = mapping.inputs().iter().map(|input| locate(&columns, input)).collect();
+
         // A date stays text, unless a timestamp reads it.
         for (name, kind) in columns.iter_mut().filter(|(_, kind)| *kind == Type::DATE) {
             let mut readers = mapping
@@ -63,10 +70,14 @@ impl Layout {
                 *kind = Type::TEXT;
             }
         }
+
+        // A retry that reads the row from the table again needs only its key. Any other needs all that is
+        // read.
         let mut layout = Layout { columns, by_input, kept: Vec::new() };
-        layout.kept = match super::retry::asks_origin(mapping) {
-            true => mapping.key_inputs().filter_map(|input| layout.column(input)).collect(),
-            false => (0..layout.columns.len()).filter(|at| layout.reads(*at)).collect(),
+        layout.kept = if super::retry::asks_origin(mapping) {
+            mapping.key_inputs().filter_map(|input| layout.column(input)).collect()
+        } else {
+            (0..layout.columns.len()).filter(|column| layout.reads(*column)).collect()
         };
         layout
     }
@@ -91,14 +102,15 @@ impl Layout {
         Row { layout: self, cells: Cells::Texts(cells.collect()), bytes: OnceCell::new() }
     }
 
-    /// The row of a tuple. An update leaves out the TOAST values that it has not changed, and `old` has those
-    /// of the replica identity.
+    /// The row of a streamed tuple. An update leaves out the large (TOAST) values that it has not changed.
+    /// They are taken from `old`, which has them if they are part of the replica identity.
     pub(super) fn tuple<'a>(&'a self, tuple: &'a TupleData, old: Option<&'a TupleData>) -> Row<'a> {
         Row { layout: self, cells: Cells::Tuple { tuple, old }, bytes: OnceCell::new() }
     }
 }
 
-/// The column of an input's name, or else the document or array with which its path begins.
+/// Finds the column that has an input's name, or else the document or array with which its path begins.
+/// Returns an entry of [`Layout::by_input`].
 fn locate(columns: &[(String, Type)], input: &Input) -> Option<(usize, usize)> {
     let has_parts = |kind: &Type| {
         matches!(*kind, Type::JSON | Type::JSONB | Type::TEXT | Type::VARCHAR)
@@ -123,39 +135,45 @@ pub(super) struct Row<'a> {
 type ByteaSlot = OnceCell<Option<Vec<u8>>>;
 
 enum Cells<'a> {
+    /// The text of each column, or `None` for null, as from a query.
     Texts(Vec<Option<&'a [u8]>>),
+    /// A tuple of the replication stream, with the old tuple of its change.
     Tuple { tuple: &'a TupleData, old: Option<&'a TupleData> },
 }
 
 struct Cell<'a> {
     text: Option<&'a [u8]>,
+    /// Whether an update has left the value out. Its `text` is then `None`, although it is not null.
     is_unchanged: bool,
 }
 
 impl Row<'_> {
     #[inline]
-    fn cell(&self, at: usize) -> Option<Cell<'_>> {
+    fn cell(&self, index: usize) -> Option<Cell<'_>> {
         match &self.cells {
-            Cells::Texts(texts) => Some(Cell { text: *texts.get(at)?, is_unchanged: false }),
+            Cells::Texts(texts) => Some(Cell { text: *texts.get(index)?, is_unchanged: false }),
             Cells::Tuple { tuple, old } => {
-                let mut column = tuple.get_column(at)?;
-                if column.is_unchanged() {
-                    column =
-                        old.and_then(|old| old.get_column(at)).filter(|old| old.is_text()).unwrap_or(column);
+                let mut column = tuple.get_column(index)?;
+                if column.is_unchanged()
+                    && let Some(old) = old
+                    && let Some(old_column) = old.get_column(index)
+                    && old_column.is_text()
+                {
+                    column = old_column;
                 }
-                Some(Cell {
-                    text: column.is_text().then(|| column.as_bytes()),
-                    is_unchanged: column.is_unchanged(),
-                })
+
+                let text = if column.is_text() { Some(column.as_bytes()) } else { None };
+                Some(Cell { text, is_unchanged: column.is_unchanged() })
             }
         }
     }
 
     fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
-        (0..).map_while(|at| self.cell(at))
+        (0..).map_while(|index| self.cell(index))
     }
 
-    /// The row's record. Only one that cannot be decoded needs its text.
+    /// Wraps the result of decoding this row in a record, with the columns that a retry would need. Only a
+    /// record that could not be decoded gets the row's text, for its dead letter.
     pub(super) fn item(
         &self,
         operation: Operation,
@@ -164,12 +182,16 @@ impl Row<'_> {
         decoded: Result<Option<Decoded>>,
     ) -> Item {
         let payload = if decoded.is_ok() { Bytes::new() } else { self.to_json() };
+
         let mut columns = Headers::default();
-        for &at in &self.layout.kept {
-            if let Some(cell) = self.cell(at).filter(|cell| !cell.is_unchanged) {
-                columns.push(self.layout.columns[at].0.as_bytes(), cell.text);
+        for &index in &self.layout.kept {
+            if let Some(cell) = self.cell(index)
+                && !cell.is_unchanged
+            {
+                columns.push(self.layout.columns[index].0.as_bytes(), cell.text);
             }
         }
+
         Item {
             offset,
             decoded,
@@ -180,7 +202,7 @@ impl Row<'_> {
 
     /// A hash of the text of some columns.
     pub(super) fn hash(&self, columns: &[usize], seed: u64) -> u64 {
-        let cells = columns.iter().filter_map(|at| self.cell(*at));
+        let cells = columns.iter().filter_map(|index| self.cell(*index));
         cells.fold(seed, |hash, cell| xxh3_64_with_seed(cell.text.unwrap_or(b"\0"), hash))
     }
 
@@ -191,59 +213,65 @@ impl Row<'_> {
 
     /// The columns that the mapping reads as a JSON object, for a dead letter.
     pub(super) fn to_json(&self) -> Bytes {
-        let columns = self.layout.columns.iter().zip(self.cells()).enumerate();
-        let members = columns.filter(|(at, (_, cell))| self.layout.reads(*at) && !cell.is_unchanged).map(
-            |(_, ((name, _), cell))| {
-                let text = cell
-                    .text
-                    .map(|text| String::from_utf8_lossy(&text[..text.len().min(DeadLetter::RECORD_BYTES)]));
-                (name.clone(), Value::from(text))
-            },
-        );
-        Value::Object(members.collect()).to_string().into()
+        let mut members = serde_json::Map::new();
+        for (index, ((name, _), cell)) in self.layout.columns.iter().zip(self.cells()).enumerate() {
+            if !self.layout.reads(index) || cell.is_unchanged {
+                continue;
+            }
+            let text = cell
+                .text
+                .map(|text| String::from_utf8_lossy(&text[..text.len().min(DeadLetter::RECORD_BYTES)]));
+            members.insert(name.clone(), Value::from(text));
+        }
+        Value::Object(members).to_string().into()
     }
 }
 
 impl Fields for Row<'_> {
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>> {
-        let Some((at, steps)) = self.layout.by_input[input.index] else { return Ok(None) };
-        let (name, kind) = &self.layout.columns[at];
+        let Some((column, steps)) = self.layout.by_input[input.index] else { return Ok(None) };
+        let (name, kind) = &self.layout.columns[column];
         let invalid = || {
             Error::invalid(format!("the column `{name}` has a value of type {kind} that cannot be converted"))
         };
-        let cell = self.cell(at).ok_or_else(invalid)?;
+
+        let cell = self.cell(column).ok_or_else(invalid)?;
         let Some(text) = cell.text else {
             return Ok(Some(if cell.is_unchanged { Field::Unchanged } else { Field::Scalar(Scalar::Null) }));
         };
         let text = str::from_utf8(text).map_err(|_| invalid())?;
-        let slot = || &self.bytes.get_or_init(|| vec![OnceCell::new(); self.layout.columns.len()])[at];
+        let slot = || &self.bytes.get_or_init(|| vec![OnceCell::new(); self.layout.columns.len()])[column];
         let field = convert(kind, text, slot).ok_or_else(invalid)?;
+
+        // The rest of the input's path leads into the value. An array whose text begins with its bounds does
+        // not count from 1.
         match &input.path[steps..] {
             [] => Ok(Some(field)),
             path if matches!(kind.kind(), Kind::Array(_)) && text.starts_with('[') => {
-                rebased(path, text).map_or(Ok(None), |path| field.follow(&path))
+                let Some(path) = rebased(path, text) else { return Ok(None) };
+                field.follow(&path)
             }
             path => field.follow(path),
         }
     }
 }
 
-/// A path into an array with bounds, such as `[0:1]={7,8}`, with its subscripts counted from 1. None if one
-/// is below its bound.
+/// Translates a path into an array with explicit bounds, so that its subscripts count from 1. In
+/// `[0:1]={7,8}`, subscript 1 is the second element. Returns `None` if a subscript is below its bound.
 fn rebased(path: &[Step], array: &str) -> Option<Vec<Step>> {
     let mut path = path.to_vec();
     for (step, bounds) in path.iter_mut().zip(array.split_once('=')?.0.split('[').skip(1)) {
         if let Step::Element(number) = step {
             let lower: i32 = bounds.split_once(':')?.0.parse().ok()?;
-            *number = number
-                .checked_add_signed((1 - i64::from(lower)).try_into().ok()?)
-                .filter(|number| *number > 0)?;
+            let shift = (1 - i64::from(lower)).try_into().ok()?;
+            *number = number.checked_add_signed(shift).filter(|number| *number > 0)?;
         }
     }
     Some(path)
 }
 
-/// Numbers and documents stay text, which the map's column parses: no digit is lost on the way.
+/// Converts the text of a value to a field; `None` if it is malformed. Numbers and documents stay text, which
+/// the map's column parses, so no digit is lost on the way.
 fn convert<'a>(kind: &Type, text: &'a str, slot: impl FnOnce() -> &'a ByteaSlot) -> Option<Field<'a>> {
     Some(match (kind, kind.kind()) {
         (&Type::BOOL, _) => Field::Scalar(Scalar::Bool(text == "t")),
@@ -255,13 +283,15 @@ fn convert<'a>(kind: &Type, text: &'a str, slot: impl FnOnce() -> &'a ByteaSlot)
         (&Type::TIMESTAMP | &Type::TIMESTAMPTZ | &Type::DATE, _) => {
             Field::Scalar(Scalar::Timestamp(text::parse_time(text)?))
         }
-        (_, Kind::Array(of)) => {
-            Field::Text(text::parse_array(text, &|text| element(of, text))?.to_string().into())
+        (_, Kind::Array(element_kind)) => {
+            let array = text::parse_array(text, &|text| element(element_kind, text))?;
+            Field::Text(array.to_string().into())
         }
         _ => Field::Text(Cow::Borrowed(text)),
     })
 }
 
+/// Converts an element of an array to JSON.
 fn element(kind: &Type, text: String) -> Value {
     match *kind {
         Type::BOOL => Value::Bool(text == "t"),
@@ -309,9 +339,9 @@ mod tests {
 
     #[test]
     fn padding_and_subscripts_are_those_of_postgres() {
-        assert!(
-            matches!(convert(&Type::BPCHAR, " a  ", || unreachable!()), Some(Field::Text(text)) if text == " a")
-        );
+        let padded = convert(&Type::BPCHAR, " a  ", || unreachable!());
+        assert!(matches!(padded, Some(Field::Text(text)) if text == " a"));
+
         let first = |array| rebased(&[Step::Element(1)], array);
         assert!(matches!(first("[0:1]={7,8}").as_deref(), Some([Step::Element(2)])));
         assert!(first("[2:3]={7,8}").is_none());

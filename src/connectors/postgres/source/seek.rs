@@ -1,4 +1,10 @@
-//! Positions a source that is new, was reset, or is to skip what is missing.
+//! Sets the position of a PostgreSQL source that is new, was reset, or is to skip missing changes after
+//! `resume --skip`.
+//!
+//! A new or reset source gets a new replication slot, since a slot cannot go back. The position is committed
+//! to the catalog as a change of the source's *splits*, its ordered sequences of records: one for the stream,
+//! one for a snapshot if it begins with the table's rows, and one that holds the baseline, the description of
+//! the table.
 
 use embergrid_api::resource::source::Start;
 use embergrid_catalog::{Seek, SplitChange};
@@ -19,33 +25,39 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
     let source = &task.definition;
     let reading = Reading::new(session, source).await?.ok_or_else(|| faults::no_table(source))?;
     check::table(session, &reading).await?;
+
     // A stale task must not drop the slot of its successor.
     task.require_lease()?;
+
     let change = match seek {
         Seek::To(start) => {
             check::start(&reading, start)?;
             let has_history = start == Start::Earliest;
-            let snapshot = has_history.then(|| Identity::Snapshot(Snapshot::whole(reading.source)));
-            splits::replacement(
-                task,
-                new_stream(session, source, has_history).await?.into_iter().chain(snapshot),
-            )
+            let snapshot =
+                if has_history { Some(Identity::Snapshot(Snapshot::whole(reading.source))) } else { None };
+            let stream_and_baseline = new_stream(session, source, has_history).await?;
+            splits::replacement(task, stream_and_baseline.into_iter().chain(snapshot))
         }
         Seek::Skip => skip(task, session, &reading).await?,
     };
     task.change_splits(change).await.map(drop)
 }
 
-/// Gives up the changes that the slot no longer has, and accepts a divergence.
+/// Gives up the changes that the slot no longer has, and accepts any difference between table and map that
+/// the status has warned of.
 async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Result<SplitChange> {
     let source = reading.source;
     let baseline = splits::baseline(task)?;
     let state = Slot::new(session, source).state().await?;
-    let intact = splits::stream(task)
-        .zip(state)
-        .filter(|_| baseline.fingerprint.publication == reading.publication.id);
+
+    // The stream can go on if its slot and its publication still exist. Otherwise it needs a new slot.
+    let has_same_publication = baseline.fingerprint.publication == reading.publication.id;
+    let intact = match (splits::stream(task), state) {
+        (Some((id, split)), Some(state)) if has_same_publication => Some((id, split, state)),
+        _ => None,
+    };
     let mut change = match &intact {
-        Some(((id, split), state)) => {
+        Some((id, split, state)) => {
             let kept = task.positions(*id, split).await?.kept;
             SplitChange {
                 skip: vec![(*id, kept.max(Offset::new(state.confirmed)))],
@@ -54,10 +66,11 @@ async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Re
         }
         None => splits::replacement(task, new_stream(session, source, baseline.has_history).await?),
     };
+
     if let Some((id, split, _)) = splits::snapshot(task) {
         let is_complete = task.positions(id, &split).await?.kept == snapshot::COMPLETE;
-        // The split records the overlap with its stream. A new slot has none, and a restored database reuses
-        // its LSNs.
+        // A complete snapshot's split records which transactions of its stream it already contains. With a
+        // new slot it is closed: that slot has none of them, and a restored database reuses their LSNs.
         if is_complete && intact.is_some() {
             change.skip.push((id, snapshot::COMPLETE));
         } else if is_complete {
@@ -75,6 +88,7 @@ async fn new_stream(
 ) -> Result<[Identity; 2]> {
     let slot = Slot::new(session, source);
     slot.remove().await?;
+
     // The publication comes first, since changes are decoded with the catalog of their time.
     publication::create(session, source).await?;
     let reading = Reading::published(session, source).await?.ok_or_else(|| faults::no_table(source))?;
@@ -84,5 +98,6 @@ async fn new_stream(
         has_history,
         ..Baseline::default()
     };
+
     Ok([Identity::Stream(slot.create().await?), Identity::Baseline(baseline)])
 }

@@ -1,4 +1,7 @@
-//! The replication slot of a source.
+//! Creates, inspects and drops the replication slot of a source.
+//!
+//! A slot is the server's record of how far a client has read. The server keeps all WAL that the slot may
+//! still need, and lets only one process at a time, a *walsender*, stream from it.
 
 use std::time::Duration;
 
@@ -27,7 +30,8 @@ pub(super) struct Slot<'a> {
 
 /// The LSNs of a slot that can be streamed.
 pub(super) struct SlotState {
-    /// The transactions that have committed before it are gone.
+    /// The LSN that the source has confirmed. Transactions that committed before it can no longer be
+    /// streamed.
     pub(super) confirmed: u64,
     /// The end of the WAL.
     pub(super) end: u64,
@@ -38,14 +42,14 @@ impl<'a> Slot<'a> {
         Slot { session, source, name: source.external_name() }
     }
 
-    /// None if the slot is gone or invalidated.
+    /// The slot's LSNs; `None` if it is gone, or the server has invalidated it.
     pub(super) async fn state(&self) -> Result<Option<SlotState>> {
         const STATE: &str = "SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() \
              FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database() AND wal_status <> 'lost' \
              AND confirmed_flush_lsn IS NOT NULL AND restart_lsn IS NOT NULL";
         let rows = self.session.rows(STATE, &[&self.name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let lsn = |at: usize| row.try_get::<_, PgLsn>(at).map(u64::from).map_err(failed);
+        let lsn = |column: usize| row.try_get::<_, PgLsn>(column).map(u64::from).map_err(failed);
         Ok(Some(SlotState { confirmed: lsn(0)?, end: lsn(1)? }))
     }
 
@@ -58,7 +62,8 @@ impl<'a> Slot<'a> {
         Ok(Some(row.try_get::<_, i64>(0).map_err(failed)?.try_into().unwrap_or(0)))
     }
 
-    /// Creates it, and returns its first LSN. The server waits for the open transactions that have written.
+    /// Creates the slot, and returns its first LSN. The server first waits for the open transactions that
+    /// have written.
     pub(super) async fn create(&self) -> Result<u64> {
         let create = "SELECT lsn FROM pg_create_logical_replication_slot($1::name, 'pgoutput')";
         let row =
@@ -66,7 +71,7 @@ impl<'a> Slot<'a> {
         row.try_get::<_, PgLsn>(0).map(u64::from).map_err(failed)
     }
 
-    /// Drops it and the source's own publication, if they exist.
+    /// Drops the slot and the source's own publication, if they exist.
     pub(super) async fn remove(&self) -> Result<()> {
         self.evict().await?;
         let drop =
@@ -77,7 +82,8 @@ impl<'a> Slot<'a> {
 
     /// Terminates the process that holds the slot, which serves a stale task or one that is gone.
     pub(super) async fn evict(&self) -> Result<()> {
-        const TERMINATE: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1 AND active";
+        const TERMINATE: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
+             WHERE slot_name = $1 AND active";
         for _ in 0..EVICTION_ATTEMPTS {
             if !self.session.exists(TERMINATE, &[&self.name]).await? {
                 return Ok(());

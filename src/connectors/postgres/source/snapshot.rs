@@ -1,12 +1,17 @@
-//! A snapshot: the present rows of the table (protocol rule 98).
+//! Writes a snapshot, the present rows of a source's table, to the map (protocol rule 98). A source takes one
+//! at its start, and for each *resync* after a change that its stream does not carry.
 //!
-//! A state map takes them all, and then a sweep removes the source's rows that were not among them. In an
-//! event map, a row sets the labels of its stored event. If there is none, and the row cannot be one that has
-//! expired or was erased, it is loaded as history: today's rules must not decide last month's payments.
+//! A state map, in which each write replaces the row, takes all rows. A *sweep* then removes the source's
+//! rows that were not among them. In an event map, a row sets the labels of its stored event. If there is
+//! none, and the row cannot be one that has expired or was erased, it is loaded as *history*, without a
+//! decision: today's rules must not decide last month's payments.
 //!
-//! Its split counts the rows, and is replaced by each attempt. A complete snapshot is marked by the watermark
-//! [`COMPLETE`] and not in the catalog: a power loss that takes rows then takes the mark too, and the
-//! snapshot is read again.
+//! The snapshot is a *split* of the source, an ordered sequence of records whose offsets count the rows. An
+//! interrupted snapshot starts over in a new split. Each partition keeps a *watermark*, the last offset that
+//! it has applied, and a complete snapshot is recorded as the watermark [`COMPLETE`] and not in the catalog.
+//! So a power loss that takes rows takes that watermark too, and the snapshot is read again.
+//!
+//! A *member* is the table, one of its partitions or one of its children.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +57,7 @@ pub(super) struct Snapshot {
     is_forced: bool,
     /// The time at which its first attempt began.
     began_at: Option<Timestamp>,
-    /// None unless the attempt may create rows.
+    /// The transactions that the attempt's rows contain. `None` unless the attempt may create rows.
     pub(super) overlap: Option<Overlap>,
 }
 
@@ -108,12 +113,15 @@ impl Snapshot {
         }
     }
 
-    /// How the next attempt writes a row of a member. None for a plain put, which inserts the row whatever
-    /// its age.
+    /// The way in which the next attempt writes a row of a member. `None` stands for a plain put, which
+    /// inserts the row whatever its age.
     fn replacement_kind(&self, member: u32, puts_events: bool) -> Option<ReplacementKind> {
         if !self.inserts.contains(member) {
             return Some(ReplacementKind::Refresh);
         }
+
+        // After an interrupted attempt, a row of a created member may already have been inserted, and have
+        // expired.
         let is_certainly_new = self.attempt == 0 && self.created.contains(&member);
         if !puts_events || self.is_forced || is_certainly_new {
             return None;
@@ -126,8 +134,10 @@ impl Snapshot {
     /// An attempt that follows an interruption also reads the rows that were inserted meanwhile, and the
     /// stream then leaves those out. As history, they would never be decided.
     fn is_live(&self, member: u32, time: Option<Timestamp>) -> bool {
+        if self.created.contains(&member) {
+            return true;
+        }
         match (self.began_at, time) {
-            _ if self.created.contains(&member) => true,
             (Some(began_at), Some(time)) => time > began_at,
             _ => false,
         }
@@ -145,13 +155,15 @@ pub(super) fn kind(reading: &Reading<'_>) -> SnapshotKind {
 
 /// Whether an unfinished snapshot lets the stream catch up first.
 pub(super) async fn awaits_stream(task: &SourceTask) -> Result<bool> {
-    match splits::snapshot(task).filter(|(.., snapshot)| !snapshot.precedes_stream) {
-        Some((id, split, _)) => Ok(task.open(id, &split).await?.start() != COMPLETE),
-        None => Ok(false),
+    let Some((id, split, snapshot)) = splits::snapshot(task) else { return Ok(false) };
+    if snapshot.precedes_stream {
+        return Ok(false);
     }
+    Ok(task.open(id, &split).await?.start() != COMPLETE)
 }
 
-/// Commits the snapshot, unless it is complete. Keep the writer: it notices a partition that loses the rows.
+/// Reads and commits the source's snapshot, unless it has none or that is complete. The caller should keep
+/// the returned writer, which notices a partition that loses the rows.
 pub(super) async fn run(
     follower: &Follower<'_>,
     reading: &Reading<'_>,
@@ -160,9 +172,11 @@ pub(super) async fn run(
 ) -> Fallible<Option<SplitWriter>> {
     let task = follower.task;
     let Some((id, split, earlier)) = splits::snapshot(task) else { return Ok(None) };
-    if let Some(writer) = Some(task.open(id, &split).await?).filter(|writer| writer.start() == COMPLETE) {
+    let writer = task.open(id, &split).await?;
+    if writer.start() == COMPLETE {
         return Ok(Some(writer));
     }
+    drop(writer);
 
     task.status.set_lag(Lag::default());
     task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
@@ -178,6 +192,7 @@ pub(super) async fn run(
         task.status.set_lag(Lag::default());
     }
 
+    // The first batch is read before the attempt is recorded, since it shows whether the table has any rows.
     let mut records = Records { reading, scan, snapshot: &earlier, time: task.now(), count: 0 };
     let mut items = records.next_batch().await?;
     let creates_rows = !items.is_empty() && earlier.inserts != Inserts::Of(BTreeSet::new());
@@ -186,6 +201,7 @@ pub(super) async fn run(
         task.announce_history().await?;
     }
 
+    // Each attempt has a new split, since its rows may come in another order than those of the last one.
     let snapshot = Snapshot { attempt: earlier.attempt + 1, began_at, overlap, ..earlier.clone() };
     task.change_splits(splits::replacement(task, [Identity::Snapshot(snapshot.clone())])).await?;
     let (id, split, _) = splits::snapshot(task)
@@ -197,17 +213,20 @@ pub(super) async fn run(
         writer.send(items).await;
         items = records.next_batch().await?;
     }
+
     if reading.removes_rows() {
         writer.sweep(COMPLETE);
     }
     writer.advance(COMPLETE);
-    // Splits have no order among each other, and neither a row of the snapshot nor the sweep may undo a
-    // change.
+
+    // Splits have no order among each other. So the stream may only go on once every partition has applied
+    // all of this, or a row of the snapshot or the sweep could undo a later change.
     writer.settle(COMPLETE).await;
     Ok(Some(writer))
 }
 
-/// The records of a check, each with its text. Their `@time` is 0, since a check has no clock.
+/// Decodes the rows that a check of the source shows to the user, each with its text. Their `@time` is 0,
+/// since a check has no clock.
 pub(super) async fn preview(reading: &Reading<'_>, mut scan: Scan) -> Result<Vec<Item>> {
     let time = Some(Timestamp(0));
     let layout = reading.table_layout();
@@ -235,11 +254,12 @@ struct Records<'a> {
     /// The snapshot as it was before this attempt.
     snapshot: &'a Snapshot,
     time: Timestamp,
+    /// The number of rows so far, which is the offset of the latest one.
     count: u64,
 }
 
 impl Records<'_> {
-    /// The next records; none at the end.
+    /// The next records; empty at the end.
     async fn next_batch(&mut self) -> Result<Vec<Item>> {
         let layout = self.reading.table_layout();
         let mut items = Vec::with_capacity(BATCH_ROWS);
@@ -250,10 +270,12 @@ impl Records<'_> {
         {
             let row = scanned.row(&layout);
             bytes += row.size();
+
             let item = self.decode(&scanned, &row);
-            match item.decoded {
-                Err(_) => items.extend([item].into_iter().chain(self.keep(&row))),
-                Ok(_) => items.push(item),
+            let is_undecodable = item.decoded.is_err();
+            items.push(item);
+            if is_undecodable && let Some(keep) = self.keep(&row) {
+                items.push(keep);
             }
         }
         Ok(items)
@@ -274,6 +296,7 @@ impl Records<'_> {
         let operation =
             if self.snapshot.inserts.contains(member) { Operation::Insert } else { Operation::Update };
         let mut item = row.item(operation, Some(self.time), Offset::new(self.count), decoded);
+        // A retry recognizes the row of a snapshot by its lack of an offset in the stream.
         if let Context::Postgres { offset, .. } = &mut item.context {
             *offset = None;
         }
@@ -289,8 +312,10 @@ impl Records<'_> {
             decoded.op.mark_as(kind);
         }
 
-        let plan = self.reading.source.map.rolling.as_ref();
-        let time = plan.zip(decoded.op.event_row()).and_then(|(plan, row)| plan.time_in(row));
+        let time = match (self.reading.source.map.rolling.as_ref(), decoded.op.event_row()) {
+            (Some(plan), Some(row)) => plan.time_in(row),
+            _ => None,
+        };
         let is_live = self.snapshot.is_live(member, time);
         decoded.snapshot = Some(if is_live { SnapshotKind::Live } else { kind(self.reading) });
     }
@@ -300,6 +325,7 @@ impl Records<'_> {
         if !self.reading.removes_rows() {
             return None;
         }
+
         let removal = self.reading.mapping.remove(&self.metadata(), row).ok()?;
         Some(row.item(
             Operation::Update,

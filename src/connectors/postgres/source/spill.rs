@@ -1,4 +1,5 @@
-//! A byte buffer that spills to disk.
+//! A byte buffer that spills to disk. The source holds back the deletes of a transaction in it until the
+//! commit, and a transaction may delete more rows than fit in memory.
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
@@ -6,7 +7,7 @@ use embergrid_core::reconciler::Buffer;
 
 use crate::files::Scratch;
 
-/// The bytes from which on records go to the file.
+/// The most bytes that stay in memory.
 const MEMORY_BYTES: usize = 2 << 20;
 
 /// A buffer whose first records stay in memory, and whose later ones go to a temporary file.
@@ -17,6 +18,7 @@ pub(super) struct SpillBuffer {
     file: Option<File>,
     /// The bytes that the disk could spare when the file was created.
     capacity: u64,
+    /// The total bytes of all records.
     end: u64,
 }
 
@@ -25,14 +27,17 @@ impl SpillBuffer {
         SpillBuffer { scratch, memory: Vec::new(), file: None, capacity: 0, end: 0 }
     }
 
-    fn file_of(&self, at: u64) -> Option<&File> {
-        self.file.as_ref().filter(|_| at >= self.memory.len() as u64)
+    /// The file, if the record at `position` is in it and not in memory.
+    fn file_of(&self, position: u64) -> Option<&File> {
+        if position < self.memory.len() as u64 { None } else { self.file.as_ref() }
     }
 }
 
 impl Buffer for SpillBuffer {
     fn reset(&mut self) {
-        (self.memory, self.file, self.end) = (Vec::new(), None, 0);
+        self.memory = Vec::new();
+        self.file = None;
+        self.end = 0;
     }
 
     fn end(&self) -> u64 {
@@ -41,9 +46,11 @@ impl Buffer for SpillBuffer {
 
     fn add(&mut self, record: &[u8]) -> io::Result<()> {
         if self.file.is_none() && self.memory.len() + record.len() > MEMORY_BYTES {
-            (self.file, self.capacity) =
-                (Some(tempfile::tempfile_in(&self.scratch.0)?), self.scratch.capacity()?);
+            let file = tempfile::tempfile_in(&self.scratch.0)?;
+            self.capacity = self.scratch.capacity()?;
+            self.file = Some(file);
         }
+
         match &self.file {
             Some(_) if self.end > self.capacity => return Err(io::ErrorKind::StorageFull.into()),
             Some(file) => file.write_all_at(record, self.end)?,
@@ -53,18 +60,18 @@ impl Buffer for SpillBuffer {
         Ok(())
     }
 
-    fn read(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
-        match self.file_of(at) {
-            Some(file) => file.read_exact_at(out, at)?,
-            None => out.copy_from_slice(&self.memory[at as usize..][..out.len()]),
+    fn read(&self, position: u64, out: &mut [u8]) -> io::Result<()> {
+        match self.file_of(position) {
+            Some(file) => file.read_exact_at(out, position)?,
+            None => out.copy_from_slice(&self.memory[position as usize..][..out.len()]),
         }
         Ok(())
     }
 
-    fn overwrite(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        match self.file_of(at) {
-            Some(file) => file.write_all_at(bytes, at)?,
-            None => self.memory[at as usize..][..bytes.len()].copy_from_slice(bytes),
+    fn overwrite(&mut self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        match self.file_of(position) {
+            Some(file) => file.write_all_at(bytes, position)?,
+            None => self.memory[position as usize..][..bytes.len()].copy_from_slice(bytes),
         }
         Ok(())
     }
@@ -100,6 +107,7 @@ mod tests {
         let mut buffer = SpillBuffer::new(Scratch(directory.clone()));
         buffer.add(&vec![0; MEMORY_BYTES]).unwrap();
         assert!(is_retried(buffer.add(b"a").unwrap_err()), "the directory is missing");
+
         std::fs::create_dir(directory).unwrap();
         buffer.add(b"a").unwrap();
         buffer.capacity = MEMORY_BYTES as u64;

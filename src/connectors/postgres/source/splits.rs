@@ -1,5 +1,10 @@
-//! The splits of a source. Their identities hold its state as JSON, so the state changes atomically with
-//! them.
+//! Stores the state of a PostgreSQL source in its splits.
+//!
+//! A *split* is an ordered sequence of a source's records. The catalog lists the open ones, and each
+//! partition of the grid keeps a *watermark* for each: the last offset that it has applied. This source has
+//! one split for its stream, one for its latest snapshot, and one for its baseline, the stored description of
+//! the table. A split's identity is a free-form string, which here holds the state as JSON. So the state
+//! changes atomically with the splits.
 
 use embergrid_catalog::{Split, SplitChange};
 use embergrid_types::{Error, Offset, Result, SplitId};
@@ -14,7 +19,8 @@ pub(super) enum Identity {
     /// The changes of the slot that begins at this LSN.
     Stream(u64),
     Snapshot(Snapshot),
-    /// A split without records. Replacing one of the others would drop its watermarks.
+    /// A split without records. The baseline needs its own, since replacing one of the others to update it
+    /// would drop that split's watermarks.
     Baseline(Baseline),
 }
 
@@ -53,9 +59,12 @@ pub(super) fn replacement(task: &SourceTask, identities: impl IntoIterator<Item 
             Identity::Snapshot(_) => (format!("{location}/snapshot"), Offset::ZERO),
             Identity::Baseline(_) => (format!("{location}/baseline"), Offset::ZERO),
         };
-        change
-            .close
-            .extend(task.source().splits.iter().filter(|(_, split)| split.name == name).map(|(id, _)| *id));
+
+        for (id, split) in task.source().splits.iter() {
+            if split.name == name {
+                change.close.push(*id);
+            }
+        }
         change.open.push(Split { name, identity: serde_json::json!(identity).to_string(), start });
     }
     change
