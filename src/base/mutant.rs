@@ -15,8 +15,8 @@ pub use switch::switch;
 pub const BUILT_IN: bool = cfg!(feature = "mutants");
 
 /// Whether to check the invariants that take a scan of a whole state machine, which is too slow for a
-/// development node. True in the build of `cargo sim`, unless a mutant is on: that is for the oracles to
-/// find.
+/// development node. True in the build of `cargo sim`, unless a mutant is on: a mutant must be caught by the
+/// simulator's oracles, not by these checks.
 #[inline(always)]
 pub fn checks_whole_state() -> bool {
     #[cfg(feature = "mutants")]

@@ -74,11 +74,12 @@ impl FromStr for AccessToken {
         if is_jwt(text) {
             return Ok(AccessToken(Form::Jwt(text.into())));
         }
+
         let token = from_hex(text).and_then(|bytes| bytes.try_into().ok()).map(AccessToken::new);
         token.ok_or_else(|| {
             Error::invalid("this is not an access token").hint(format!(
-                "a token has {} hexadecimal digits: `openssl rand -hex {BYTES}` makes one; that of an OpenID Connect provider is a \
-                 JWT of at most {} KiB",
+                "a token has {} hexadecimal digits: `openssl rand -hex {BYTES}` makes one; that of an \
+                 OpenID Connect provider is a JWT of at most {} KiB",
                 2 * BYTES,
                 JWT_BYTES.end() >> 10
             ))

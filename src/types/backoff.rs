@@ -6,7 +6,7 @@ use std::time::Duration;
 /// and the delay is drawn from the upper half of the range, so that callers which failed together do not
 /// retry together.
 ///
-/// It neither waits nor draws: the caller brings 64 random bits for each delay.
+/// It neither sleeps nor generates random numbers: the caller passes 64 random bits for each delay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
@@ -27,7 +27,7 @@ impl Backoff {
         delay
     }
 
-    /// After a success: the next delay is a first one.
+    /// Starts again from the first delay, after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,4 +1,4 @@
-//! The categories of a feature, which a model knows by codes.
+//! The values of a categorical feature, such as a country, which a model knows only by integer codes.
 
 use serde::{Deserialize, Serialize};
 

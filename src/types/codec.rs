@@ -54,11 +54,14 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
     let Some(unused) = MAX_BYTES.checked_sub(bytes.len()) else {
         return Err(Fault(format!("a message of {} bytes is too long to decode", bytes.len())));
     };
-    // The limit is a type parameter, and `T`'s decoder is compiled once for each value. So there is one
-    // limit, for the longest message, and the part of it that this message may not use is spent in advance.
+
+    // The limit is a const parameter, so `T`'s decoder would be compiled once for each limit. Hence there is
+    // one limit, for the longest message, and the part of it that this message may not use is spent in
+    // advance.
     let config = standard().with_limit::<{ MAX_BYTES * EXPANSION }>();
     let mut decoder = DecoderImpl::new(SliceReader::new(bytes), config, ());
     decoder.claim_bytes_read(unused * EXPANSION).map_err(undecodable)?;
+
     let BorrowCompat(value) = BorrowCompat::<T>::borrow_decode(&mut decoder).map_err(undecodable)?;
     match decoder.reader().peek_read(1) {
         None => Ok(value),

@@ -1,9 +1,11 @@
-//! Counts in messages.
+//! Formats counts for messages.
 
 /// A count with thousands separators: `1,234,567`.
 pub fn count(number: impl Into<u64>) -> String {
     let mut digits = number.into().to_string();
-    (1..digits.len().saturating_sub(2)).rev().step_by(3).for_each(|at| digits.insert(at, ','));
+    for position in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+        digits.insert(position, ',');
+    }
     digits
 }
 

@@ -1,4 +1,7 @@
-//! TOML documents: the files users write.
+//! Reads the TOML documents that users write, such as schema files, or the same in JSON.
+//!
+//! A document's size is checked before it is parsed. The parser's errors are reworded: they name the line,
+//! suggest the nearest key, and avoid quoting what may be a password.
 
 use std::borrow::Cow;
 
@@ -52,6 +55,7 @@ impl<'a> Document<'a> {
         if text.len() > MAX_DOCUMENT_BYTES || !text.trim_start().starts_with('{') {
             return Document::toml(origin, text.into(), true);
         }
+
         let toml =
             json_to_toml(text).map_err(|error| Error::invalid(format!("{origin}: invalid JSON: {error}")))?;
         Document::toml(origin, toml.into(), false)
@@ -96,10 +100,13 @@ impl<'a> Document<'a> {
     pub fn locate(&self, error: &toml::de::Error) -> Error {
         let offset = error.span().unwrap_or(0..0).start;
         let located = self.explain(error).within(self.position(offset));
-        match self.earlier_header(offset).filter(|_| error.message() == "duplicate key") {
-            Some(first) => located.hint(format!("the first is at {}", self.position(first))),
-            None => located,
+
+        if let Some(first) = self.earlier_header(offset)
+            && error.message() == "duplicate key"
+        {
+            return located.hint(format!("the first is at {}", self.position(first)));
         }
+        located
     }
 
     /// An offset in the first line that has the same table header as the line at `offset`.
@@ -121,6 +128,7 @@ fn check_size(text: &str) -> Result<()> {
         false => Err(Error::invalid(format!("the file has {count} {what}, more than the limit of {most}"))),
     };
     check("bytes", text.len(), MAX_DOCUMENT_BYTES)?;
+
     let tokens = || Source::new(text).lex().map(|token| token.kind());
     check("words and signs", tokens().count(), MAX_TOKENS)?;
     // A dotted key makes a table too.
@@ -130,7 +138,8 @@ fn check_size(text: &str) -> Result<()> {
     check("opening brackets and dots", tokens().filter(opens_table).count(), MAX_TABLES)
 }
 
-/// Serde tells an unknown key only as text: `` unknown field `a`, expected one of `b`, `c` ``.
+/// Rewords a parser's error. Serde reports an unknown key only as text, which is taken apart here: `` unknown
+/// field `a`, expected one of `b`, `c` ``.
 fn explain(error: &toml::de::Error, text: &str) -> Error {
     let message = error.message().trim();
     let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
@@ -143,11 +152,13 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
         // The value is probably a password, which no error may quote.
         (secret, _) if secret.ends_with("expected struct Secret") => {
             return Error::invalid("expected the name of a secret, got a value").hint(
-                "write `{ secret = \"NAME\" }`, and store the value in `connectors.secrets_dir` or `EMBERGRID_SECRET_NAME`",
+                "write `{ secret = \"NAME\" }`, and store the value in `connectors.secrets_dir` or \
+                 `EMBERGRID_SECRET_NAME`",
             );
         }
         _ => return Error::invalid(plain(message, error, text)),
     };
+
     let (name, known) = named;
     let error = Error::invalid(format!("{what} `{name}`"));
     match nearest(name, known.iter().copied()) {
@@ -161,6 +172,7 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
 fn plain(message: &str, error: &toml::de::Error, text: &str) -> String {
     let shown = error.span().and_then(|span| text.get(span)).unwrap_or_default();
     let line = error.span().and_then(|span| text.get(..span.start)?.rsplit('\n').next()).unwrap_or_default();
+
     if shown.is_empty()
         || ["password", "secret"].iter().any(|key| line.contains(key))
         || shown.len() > 60

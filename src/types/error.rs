@@ -220,6 +220,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     if name.len() > MAX_MISSPELT_BYTES {
         return None;
     }
+
     let mut comparisons = 0_usize;
     candidates
         .into_iter()

@@ -217,8 +217,8 @@ impl MapId {
     /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones
     /// included.
     pub const SECTION_NUMBERS: usize = 125;
-    /// The ids from this one on name hidden tables: window states, outboxes, marks, watermarks and the
-    /// positions of jobs.
+    /// The ids from this one on name hidden tables: window states, outboxes, the watermarks of deliveries and
+    /// of sources, and the positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
     /// The table of the watermarks of all sources. No map has the id 0.
     pub const WATERMARKS: MapId = Self::HIDDEN;

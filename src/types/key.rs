@@ -1,4 +1,5 @@
-//! Keys, packed.
+//! The keys of rows. A key has a payload (an integer, a text or bytes) and may have an *affinity*, which then
+//! decides its partition: keys with the same affinity are stored together.
 //!
 //! A key travels and is stored in one canonical form, so that equality, hashing and ordering work on bytes:
 //!
@@ -6,7 +7,7 @@
 //! tag (1)                     kind: 0 i64, 1 str, 2 bytes; 0x80 added when an affinity follows
 //! affinity length (u16 LE)    only with 0x80
 //! affinity                    only with 0x80
-//! payload                     i64: 8 bytes big-endian with the sign bit flipped; str: UTF-8; bytes: as they are
+//! payload                     i64: 8 bytes big-endian with the sign bit flipped; str: UTF-8; bytes: as is
 //! ```
 
 use std::{borrow::Borrow, fmt};
@@ -69,6 +70,7 @@ impl<'a> KeyRef<'a> {
         if packed.len() > MAX_KEY_BYTES {
             return Err(KeyError::TooLong(packed.len()));
         }
+
         let Sections { kind, payload, .. } = split(packed).ok_or(KeyError::Malformed)?;
         let payload = match kind {
             0 => {
@@ -111,11 +113,13 @@ impl Key {
         if total > MAX_KEY_BYTES {
             return Err(KeyError::TooLong(total));
         }
+
         let mut packed = if total <= INLINE_BYTES {
             SmallVec::from_buf_and_len([0; INLINE_BYTES], total)
         } else {
             vec![0; total].into()
         };
+
         let (head, rest) = packed.split_at_mut(1 + affinity_len);
         head[0] = payload.kind() as u8;
         if let Some(bytes) = affinity {
@@ -123,6 +127,7 @@ impl Key {
             head[1..3].copy_from_slice(&(bytes.len() as u16).to_le_bytes());
             head[3..].copy_from_slice(bytes);
         }
+
         match payload {
             KeyRef::I64(number) => rest.copy_from_slice(&pack_integer(number)),
             KeyRef::Str(text) => rest.copy_from_slice(text.as_bytes()),

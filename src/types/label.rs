@@ -1,4 +1,5 @@
-//! Class labels: when two name the same class, and how they are spelled in the names of columns.
+//! The labels of a classifier's classes: when two name the same class, which class is the positive one, and
+//! how labels are spelled in the names of columns.
 
 use std::collections::BTreeMap;
 
@@ -36,14 +37,18 @@ const AFFIXES: [&str; 10] =
 pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
     let delimited = |text: &str| format!("_{}_", word(text).to_lowercase());
     let name = delimited(name);
+
     let only = |matches: &dyn Fn(&str) -> bool| {
         let mut named = (0..labels.len()).filter(|at| matches(&delimited(labels[*at].as_ref())));
-        named.next().filter(|_| named.next().is_none())
+        let first = named.next()?;
+        named.next().is_none().then_some(first)
     };
     let is_neutral = |rest: &str| rest.split('_').all(|word| word.is_empty() || AFFIXES.contains(&word));
     let is_stem = |label: &str| {
         name.split_once(label).is_some_and(|(before, after)| is_neutral(before) && is_neutral(after))
     };
+
+    // An exact match goes before one with affixes.
     only(&|label| label == name).or_else(|| only(&is_stem))
 }
 
@@ -53,11 +58,13 @@ pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
 pub fn positive_class(labels: &[impl AsRef<str>], score: Option<&str>) -> Option<usize> {
     let [first, second] = labels else { return None };
     let pair = [first, second].map(|label| label.as_ref().to_lowercase());
+
     let number = |label: &str| canonical_label(label).parse::<f64>().ok();
     let is_positive = |label: &str, other: &str| match number(label).zip(number(other)) {
         Some((label, other)) => label > other,
         None => (label, other) == ("yes", "no") || word(other) == word(&format!("not {label}")),
     };
+
     let named = score.and_then(|score| named_class(labels, score));
     named.or_else(|| (0..2).find(|at| is_positive(&pair[*at], &pair[1 - at])))
 }
@@ -71,6 +78,7 @@ pub fn label_words(labels: &[impl AsRef<str>]) -> Vec<String> {
     for word in &words {
         *counts.entry(word).or_default() += 1;
     }
+
     let distinct = |(word, label): (&String, &str)| {
         if word == label || (counts[word.as_str()] == 1 && !word.is_empty()) {
             return word.clone();
@@ -86,6 +94,7 @@ fn word(label: &str) -> String {
     let is_hyphen = |at: usize| {
         at > 0 && [at - 1, at + 1].iter().all(|at| chars.get(*at).is_some_and(|c| c.is_alphanumeric()))
     };
+
     let mut spelled = String::new();
     for (at, c) in chars.iter().enumerate() {
         match c {

@@ -1,7 +1,7 @@
 //! Basic types that all crates share: keys, ids, positions, time and error classes.
 //!
-//! `embergrid-base` re-exports them as `types`. They are a crate of their own so that the engine and the
-//! network, which need nothing else of it, are not compiled again when it changes.
+//! They are a crate of their own so that the engine and the network, which need nothing from
+//! `embergrid-base`, are not compiled again when that changes.
 
 mod access_token;
 mod backoff;

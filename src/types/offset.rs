@@ -1,4 +1,5 @@
-//! Offsets of records in a split.
+//! Offsets of records in a split: an ordered sequence that a source connector reads, such as a Kafka
+//! partition or a file.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
-//! Precedence constraints between writes (protocol rule 58).
+//! Precedence constraints between writes.
+//!
+//! A bulk write sends several events of one entity together, and they must take effect in order. So each
+//! names the one before it by a token, and the primary refuses a write that has overtaken its predecessor
+//! (protocol rule 58).
 
 use std::num::{NonZeroI64, NonZeroU64};
 

@@ -1,4 +1,5 @@
-//! The text of a subscription's resume token.
+//! The text form of a resume token, from which a subscriber continues its stream of changes: a signed part,
+//! then `~partition.generation.epoch.seq` for each later position.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 

@@ -23,7 +23,10 @@ pub fn shown_name(name: &str) -> String {
 /// and Unicode's `Bidi_Control` characters, which reorder letters.
 pub fn is_deceptive(character: char) -> bool {
     character.is_control()
-        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        || matches!(
+            character,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
 }
 
 /// The text as a terminal may show it: its [deceptive characters](is_deceptive) escaped, but for line breaks
@@ -37,6 +40,7 @@ pub fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_escaped) {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::with_capacity(text.len() + 8);
     for character in text.chars() {
         if !is_escaped(character) {

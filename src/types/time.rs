@@ -1,4 +1,5 @@
-//! Time, which the pure modules receive as an argument.
+//! Timestamps and clock readings. The state machines read no clock: they receive a [`Now`] with each input,
+//! so the simulator can control their time.
 
 use std::{fmt, str::FromStr};
 
@@ -24,7 +25,8 @@ pub struct Now {
 impl Now {
     /// Cluster time in microseconds since the Unix epoch; none while it is unknown.
     ///
-    /// Cluster time is the monotonic clock plus whole milliseconds, so that clock has the last three digits.
+    /// Cluster time, the time of day that most nodes agree on, is the monotonic clock plus whole
+    /// milliseconds. So the microseconds that `wall` lacks are the last three digits of `mono_us`.
     #[inline]
     pub fn cluster_us(self) -> Option<i64> {
         if self.wall == Timestamp::UNKNOWN {

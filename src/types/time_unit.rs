@@ -84,9 +84,14 @@ impl TimeUnit {
             TimeUnit::Microseconds => 1.0,
             TimeUnit::Nanoseconds => 1e-3,
         };
-        // To the nearest microsecond first: the float of `.123` may lie just below it.
+
+        // Round to the nearest microsecond first, because the float of `.123` may lie just below that
+        // millisecond.
         let micros = (number * micros_per_unit).round();
-        TimeUnit::Microseconds.timestamp(micros as i64).filter(|_| !micros.is_nan())
+        if micros.is_nan() {
+            return None;
+        }
+        TimeUnit::Microseconds.timestamp(micros as i64)
     }
 
     /// The symbol of the unit, as options spell it.

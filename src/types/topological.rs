@@ -32,6 +32,7 @@ pub fn visit(nodes: usize, mut complete: impl FnMut(usize) -> Option<usize>) -> 
         if !is_finished[root] {
             path.push(root);
         }
+
         while let Some(&node) = path.last() {
             match complete(node) {
                 Some(dependency) => match path.iter().position(|open| *open == dependency) {

@@ -96,17 +96,23 @@ impl<'de> Visitor<'de> for Writer<'_> {
         let (open, separator, close) =
             if self.position == Position::Root { ("", '\n', "") } else { ("{", ',', "}") };
         self.toml.push_str(open);
+
         while let Some(name) = members.next_key::<String>()? {
             let key_at = self.toml.len();
             self.toml.push_str(&toml_string(&name));
             self.toml.push('=');
+
             let value_at = self.toml.len();
             members.next_value_seed(Writer { toml: self.toml, position: Position::Member })?;
-            match self.toml.len() == value_at {
-                true => self.toml.truncate(key_at),
-                false => self.toml.push(separator),
+
+            // A null has written nothing, so its key is taken back.
+            if self.toml.len() == value_at {
+                self.toml.truncate(key_at);
+            } else {
+                self.toml.push(separator);
             }
         }
+
         self.write(close)
     }
 }

@@ -1,9 +1,13 @@
-//! The order of a batch's rows in the windows of other entities (protocol rule 93).
+//! The order of a batch's rows in the windows of other entities.
+//!
+//! Rows of one batch may go to different partitions, yet read the same *window state*, the summary of an
+//! entity's events, such as those of one merchant. Each row carries its rank among them, so that it counts
+//! the rows before it (protocol rule 93).
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies the window state of one entity in one section. Entities whose hashes collide share a partition
-/// and their turns.
+/// Identifies the window state of one entity in one section of a map's context. Entities whose hashes collide
+/// share a partition and one sequence of ranks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WindowKey {
     /// The number of the section.

@@ -1,7 +1,11 @@
 //! The schedule of a bulk write: which rows are sent together, and which are sent again.
 //!
-//! Rows with equal keys are never in flight together. The events of one entity are: each names the one before
-//! it, and the primary refuses one that has overtaken it (protocol rule 58). Such a row is sent again.
+//! A load hands its rows to a [`BulkWrite`] one part at a time, and takes batches from it until every row has
+//! an answer. Rows with equal keys are never in flight together, so they take effect in order.
+//!
+//! The events of one entity, such as the payments of one card, must keep their order too, but do share a
+//! batch. The [`Sequencer`] chains them with tokens: each event names the one before it, and the primary
+//! refuses an event that has overtaken its predecessor (protocol rule 58). Such a row is sent again.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -25,7 +29,7 @@ pub(super) struct Sequencer {
 pub struct Attempt {
     /// The index of the row.
     pub row: usize,
-    /// To be sent with it.
+    /// The ordering constraints to send with the row.
     pub precedence: Precedence,
 }
 
@@ -67,11 +71,12 @@ impl Sequencer {
     /// Chains the attempts of each entity.
     fn chain(&mut self, batch: &mut [Attempt], keys: &[Key]) {
         let mut last = HashMap::with_capacity(batch.len());
-        for at in 0..batch.len() {
-            if let Some(before) = last.insert(entity(&keys[batch[at].row]), at) {
+        for index in 0..batch.len() {
+            if let Some(predecessor) = last.insert(entity(&keys[batch[index].row]), index) {
                 self.last_token += 1;
                 let token = NonZeroU64::new(self.last_token);
-                (batch[before].precedence.token, batch[at].precedence.after) = (token, token);
+                batch[predecessor].precedence.token = token;
+                batch[index].precedence.after = token;
             }
         }
     }
@@ -86,20 +91,32 @@ impl Sequencer {
 
 impl<T> BulkWrite<T> {
     pub(super) fn new(sequencer: Option<Sequencer>) -> Self {
-        let (keys, window, rest, answers, in_doubt) = Default::default();
-        BulkWrite { keys, window, rest, answers, in_doubt, sequencer, outage: None }
+        BulkWrite {
+            keys: Default::default(),
+            window: Default::default(),
+            rest: Default::default(),
+            answers: Default::default(),
+            in_doubt: Default::default(),
+            sequencer,
+            outage: None,
+        }
     }
 
     /// Begins a part with the rows of these keys; `order` has each index once. With a sequencer, the keys
     /// must have their affinities.
     pub(super) fn begin(&mut self, keys: Vec<Key>, order: Vec<usize>) {
         self.answers = keys.iter().map(|_| None).collect();
-        (self.keys, self.window, self.rest) = (keys, Vec::new(), order.into_iter());
+        self.keys = keys;
+        self.window = Vec::new();
+        self.rest = order.into_iter();
     }
 
     /// The first rows without an answer, at most `most`; none at the end. The batch before must have ended.
     pub(super) fn next_batch(&mut self, most: usize) -> Option<Vec<Attempt>> {
         let BulkWrite { keys, window, rest, answers, sequencer, outage, .. } = self;
+
+        // A row is open while it has no answer. After an outage, or once its entity is stopped, it gets its
+        // error here, and is not sent.
         let mut is_open = |row: &usize| {
             let answer = &mut answers[*row];
             if answer.is_none() {
@@ -109,6 +126,8 @@ impl<T> BulkWrite<T> {
         };
         window.retain(&mut is_open);
         window.extend(rest.filter(is_open).take(most.saturating_sub(window.len())));
+
+        // Of several rows with one key, only the first joins the batch.
         let mut seen = HashSet::with_capacity(window.len());
         let rows = window.iter().take(most).filter(|row| seen.insert(&keys[**row]));
         let mut batch: Vec<_> =
@@ -116,19 +135,22 @@ impl<T> BulkWrite<T> {
         if let Some(sequencer) = sequencer {
             sequencer.chain(&mut batch, keys);
         }
+
         (!batch.is_empty()).then_some(batch)
     }
 
-    /// Takes the answer to an attempt, and returns whether it is that of its row. If it is not, or the
-    /// attempt gets no answer, the row is in a later batch again.
+    /// Takes the answer to an attempt, and returns whether it is the final answer of the row. If it is not,
+    /// or if the attempt gets no answer, the row is sent again in a later batch.
     pub(super) fn answer(&mut self, Attempt { row, precedence }: Attempt, answer: Result<T>) -> bool {
         match (&answer, &mut self.sequencer) {
+            // The event may have overtaken its predecessor.
             (Err(error), _) if error.class == Class::Conflict && precedence.after.is_some() => return false,
             (Err(error), Some(sequencer)) if error.is_transient() => {
                 sequencer.stopped.insert(entity(&self.keys[row]).to_vec(), error.class);
             }
             _ => {}
         }
+
         self.answers[row] = Some(answer);
         true
     }
@@ -148,13 +170,15 @@ impl<T> BulkWrite<T> {
     /// The answers of the part, by the indices of their rows.
     pub(super) fn finish(&mut self) -> Vec<Result<T>> {
         for row in std::mem::take(&mut self.in_doubt) {
-            // `overloaded` promises that nothing was done.
+            // `overloaded` promises that nothing was done, but the attempt that timed out may have taken
+            // effect.
             if let Some(Err(error)) = &mut self.answers[row]
                 && error.class == Class::Overloaded
             {
                 error.class = Class::Deadline;
             }
         }
+
         let unanswered = || Err(Error::internal("a row was put and not answered"));
         std::mem::take(&mut self.answers)
             .into_iter()

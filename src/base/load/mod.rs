@@ -1,4 +1,4 @@
-//! PURE: a bulk load. Rows go in; batches and one [`LoadReport`] come out.
+//! PURE: the state of a bulk load, without any I/O. Rows go in; batches and one [`LoadReport`] come out.
 //!
 //! It has two drivers: the SDK's `Loader`, which also serves the command line and Python, and the service's
 //! `Batch` for HTTP and gRPC. A driver
@@ -31,10 +31,10 @@ pub use turns::{ORDERED_ROWS, admissible_row, assign_turns};
 
 use crate::row::{EmptyKeys, event_order, ignored_warning, uncounted_warning};
 
-const UNORDERED_WARNING: &str = "some rows were written out of order, as in a failover or under overload: their windows of other \
-    entities may lack earlier rows of this load";
+const UNORDERED_WARNING: &str = "some rows were written out of order, as in a failover or under overload: \
+    their windows of other entities may lack earlier rows of this load";
 
-/// The origin of a load's rows.
+/// The kind of input that a load's rows come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadInput {
     /// Rows in memory, at positions from 0. The load checks their keys, and sorts them.
@@ -125,7 +125,7 @@ pub struct Receipt<'a> {
     pub too_late: bool,
     /// Whether it was a put of an event that was stored already.
     pub overwrote: bool,
-    /// Whether it stopped waiting for its turn.
+    /// Whether it stopped waiting for the earlier rows of its batch that share a window state with it.
     pub unordered: bool,
     /// Whether a section of its context could not be read.
     pub missed: bool,
@@ -137,8 +137,8 @@ pub struct Receipt<'a> {
     pub ignored: &'a [String],
 }
 
-const CRAWLING_WARNING: &str = "even single rows miss the deadline of a binding and are sent again, which slows the load; \
-                                raise `deadline_ms`, or load with the binding's `mode` set to `async`";
+const CRAWLING_WARNING: &str = "even single rows miss the deadline of a binding and are sent again, which \
+    slows the load; raise `deadline_ms`, or load with the binding's `mode` set to `async`";
 
 /// A load in progress. `T` is the reply to a write.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ pub struct Load<T> {
     /// Whether a row was refused for good. A transient error leaves no gap, because its entity's later rows
     /// are withheld too.
     has_gaps: bool,
-    /// Whether a row may not have counted an earlier one (protocol rule 93).
+    /// Whether the windows of a row may lack an earlier row of the load (protocol rule 93).
     is_unordered: bool,
     /// The position and the reason of the unscored row that comes first in the input.
     first_unscored: Option<(u64, String)>,
@@ -199,12 +199,14 @@ impl<T> Load<T> {
         if self.input == LoadInput::Rows {
             self.empty_keys.check(key)?;
         }
+
         let checked = match self.input {
             LoadInput::Rows | LoadInput::File => self.plan.check_times(row),
             LoadInput::Stream if self.has_admitted => Ok(()),
             LoadInput::Stream => self.plan.check_age(row),
         };
         let dated = checked.and_then(|()| self.plan.date_labels(row)).map_err(Fault::Input)?;
+
         self.has_admitted = true;
         self.counts.read += 1;
         Ok(dated)
@@ -232,6 +234,7 @@ impl<T> Load<T> {
         let count = rows.len();
         let mut bytes = 0;
         let rows = rows.inspect(|(_, row)| bytes += row.len());
+
         let (keys, sorted) = match self.plan.order() {
             Some(order) => {
                 let events = Vec::from_iter(rows.map(|(key, row)| order.sort_key(key, row)));
@@ -240,6 +243,7 @@ impl<T> Load<T> {
             }
             None => (rows.map(|(key, _)| key.clone()).collect(), None),
         };
+
         self.write.begin(keys, sorted.unwrap_or_else(|| (0..count).collect()));
         self.pace.fit(bytes / count.max(1));
     }
@@ -254,8 +258,8 @@ impl<T> Load<T> {
         self.write.next_batch(most.min(self.pace.batch))
     }
 
-    /// Notes for the report whether a row of a batch has overtaken an earlier one of its window state, which
-    /// has to be sent again.
+    /// Notes for the report whether a row of a batch was written although an earlier row that shares a window
+    /// state with it has to be sent again.
     pub fn check_order(&mut self, turns: &[Vec<Turn>], answers: &[Result<T>]) {
         let mut skipped = BTreeSet::new();
         for (turns, answer) in turns.iter().zip(answers) {
@@ -313,7 +317,11 @@ impl<T> Load<T> {
         self.is_unordered |= receipt.unordered;
         counts.missed += u64::from(receipt.missed);
         counts.fallbacks += u64::from(receipt.has_fallback);
-        if let Some(reason) = receipt.unscored.filter(|_| !counts.needs_replay) {
+
+        // If a replay follows, it computes the scores, so a null score is not reported.
+        if let Some(reason) = receipt.unscored
+            && !counts.needs_replay
+        {
             counts.unscored += 1;
             if self.first_unscored.as_ref().is_none_or(|(first, _)| receipt.position < *first) {
                 let (position, text) = self.first_unscored.get_or_insert_default();
@@ -321,6 +329,7 @@ impl<T> Load<T> {
                 reason.clone_into(text);
             }
         }
+
         counts.needs_rebuild |= !receipt.uncounted.is_empty();
         self.uncounted.extend(receipt.uncounted.iter().cloned());
         self.ignored.extend(receipt.ignored.iter().cloned());
@@ -339,12 +348,14 @@ impl<T> Load<T> {
         let place = if self.input == LoadInput::Rows { "position" } else { "line" };
         let unscored_reason =
             self.first_unscored.as_ref().map(|(at, reason)| format!("{place} {at}: {reason}"));
+
         let uncounted = self.uncounted.iter().map(|column| uncounted_warning(column));
         let ignored = self.ignored.iter().map(|column| ignored_warning(column));
         let unordered = self.is_unordered.then(|| UNORDERED_WARNING.to_owned());
         let crawling = self.pace_warning().map(str::to_owned);
         let past = self.plan.past.warning(map, found);
         let warnings = uncounted.chain(ignored).chain(unordered).chain(crawling).chain(past).collect();
+
         LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
     }
 }

@@ -1,4 +1,4 @@
-//! Adaptive batch size and retries with backoff.
+//! The pace of a load: adaptive batch size, and retries with backoff.
 //!
 //! A row that missed a deadline or was refused as `overloaded` is retried: a second attempt stores the same
 //! values. If the cluster is slower than the input, batches shrink until they meet the deadline.
@@ -23,13 +23,18 @@ const MAX_OVERLOADS: u32 = 3;
 const LATE_SINGLE_ROWS: u32 = 3;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
+/// The batch size and the retry state of one load.
 #[derive(Debug)]
 pub(super) struct Pace {
+    /// Whether rows are retried at all.
     pub(super) retries: bool,
     /// The maximum number of rows in the next batch.
     pub(super) batch: usize,
+    /// The upper limit of `batch`, which depends on the size of the rows.
     max_batch: usize,
+    /// The number of consecutive batches in which no row got its final answer.
     stalls: u32,
+    /// The number of consecutive such batches that were refused as `overloaded`.
     overloads: u32,
     /// The number of consecutive rows that were given up after a transient error.
     lost: usize,
@@ -87,17 +92,23 @@ impl Pace {
             }
             answered += usize::from(write.answer(attempt, answer));
         }
+
+        // The batch size doubles after a batch that was answered completely, and halves after any other.
         self.batch = if answered == sent { self.batch * 2 } else { self.batch / 2 }.clamp(1, self.max_batch);
         if answered == 0 {
             self.stalls += 1;
         } else {
-            (self.stalls, self.backoff) = (0, RETRY);
+            self.stalls = 0;
+            self.backoff = RETRY;
         }
+
         let is_full = answered == 0 && retried.as_ref().is_some_and(|error| error.class == Class::Overloaded);
         self.overloads = if is_full { self.overloads + 1 } else { 0 };
+
         let error = retried?;
         let is_late_alone = sent == 1 && error.class == Class::Deadline;
         self.late_single_rows = self.late_single_rows.saturating_add(is_late_alone.into());
+
         if self.overloads == MAX_OVERLOADS {
             write.give_up(error);
         }

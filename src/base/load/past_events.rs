@@ -1,5 +1,9 @@
-//! Detects events that are written after later rows have got their windows, which then lack them (protocol
-//! rule 67).
+//! Detects a load that writes events into the past.
+//!
+//! A row gets the values of its windows (aggregates over earlier events) once: when it is written live, or
+//! when history is replayed. An older event that is loaded afterwards is missing from them (protocol rule
+//! 67). [`PastEvents`] tracks the times of the past events that a load writes. At the end, the load's driver
+//! runs a [`PastEventsCheck`] to find rows that may lack them, and the report warns if there are any.
 
 use std::sync::Arc;
 
@@ -63,10 +67,12 @@ impl PastEvents {
 
     /// Records a packed row that was stored, or the values of a patch that was applied.
     pub(super) fn record(&mut self, key: &Key, row: &[u8], is_created: bool) {
-        let Some((schema, event_time)) = self.rows.as_ref().filter(|_| !self.columns.is_empty()) else {
+        let Some((schema, event_time)) = &self.rows else { return };
+        if self.columns.is_empty() {
             return;
-        };
+        }
         let Ok(row) = RowRef::trusted(schema, row) else { return };
+
         let times = self.columns.iter().filter_map(|column| {
             // The first of the listed changes of a label is its earliest.
             let time = match row.value(*column).as_str() {
@@ -78,6 +84,7 @@ impl PastEvents {
         });
         let Some(time) = times.min() else { return };
         self.has_new_history |= self.is_history && is_created;
+
         // The key of a put may lack its affinity, which a read needs.
         let stored_key = || match key.affinity() {
             Some(_) => key.clone(),
@@ -98,6 +105,7 @@ impl PastEvents {
         if !self.has_new_history {
             return Some(PastEventsCheck::Rows([key, &self.latest.as_ref()?.1]));
         }
+
         let time = schema.columns()[*time].name.replace('"', "\"\"");
         let mut parameters = Parameters::new();
         parameters.insert("earliest", *earliest);
@@ -110,20 +118,21 @@ impl PastEvents {
     pub(super) fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let (earliest, _) = self.earliest.as_ref()?;
         let advice = "load all history and its labels before the replay: `--no-replay` postpones that";
+
         match found {
             Ok(false) => None,
             Ok(true) if !self.has_new_history => Some(format!(
-                "labels are dated back to {earliest}; rows that were served or replayed since then do not count the new ones, \
-                 because the grid did not know them yet"
+                "labels are dated back to {earliest}; rows that were served or replayed since then do not \
+                 count the new ones, because the grid did not know them yet"
             )),
             Ok(true) => Some(format!(
-                "rows of `{map}` from {earliest} on are served or replayed, or a replay is under way, so their windows may lack the \
-                 events just written; {advice}"
+                "rows of `{map}` from {earliest} on are served or replayed, or a replay is under way, so \
+                 their windows may lack the events just written; {advice}"
             )),
             Err(error) if error.class == Class::Denied => None,
             Err(error) => Some(format!(
-                "failed to check for replayed or served rows of `{map}` from {earliest} on: {}; their windows may lack the events \
-                 just written; {advice}",
+                "failed to check for replayed or served rows of `{map}` from {earliest} on: {}; their \
+                 windows may lack the events just written; {advice}",
                 error.message
             )),
         }

@@ -1,5 +1,11 @@
-//! The rules of a load, shared by files, frames and batches: history or live, and the times of labels
-//! (protocol rule 67).
+//! The rules of a load, shared by files, data frames and batches.
+//!
+//! A [`LoadPlan`] is made once from the user's options and the map's definition, and then checks each row.
+//! The main choice is between *live* rows, which read their context (values from other partitions) and are
+//! scored as they are written, and *history*, which gets both from a later replay (protocol rule 67).
+//!
+//! The plan also checks or fills in the times of *labels*: columns such as `is_fraud`, whose values become
+//! known only after the row was scored.
 
 use std::{sync::Arc, time::Duration};
 
@@ -86,6 +92,7 @@ pub struct LoadTarget<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct LoadPlan {
     mode: LoadMode,
+    /// Whether a malformed or refused row counts as failed, and is not skipped.
     is_strict: bool,
     order: Option<EventOrder>,
     /// Whether new rows get their context and scores from a replay.
@@ -94,6 +101,7 @@ pub struct LoadPlan {
     pub(super) past: PastEvents,
     started: Timestamp,
     schema: Option<Arc<Schema>>,
+    /// The column of event times; none for updates.
     time: Option<usize>,
     /// The greatest age of the load's rows, in milliseconds; none if any age is accepted.
     max_age_ms: Option<i64>,
@@ -118,13 +126,25 @@ impl LoadPlan {
                 Error::invalid("updates take no label delay").hint("give each true label its time instead")
             );
         }
+
         let labels = if is_put { target.bool_labels() } else { Vec::new() };
-        let time = target.events.filter(|_| is_put).map(|(time, _)| time);
+        let time = match target.events {
+            Some((time, _)) if is_put => Some(time),
+            _ => None,
+        };
         let delay_ms = label_delay.map(millis);
         if let Some(delay_ms) = delay_ms {
             check_delay(delay_ms, target.events.is_some(), !labels.is_empty())?;
         }
+
+        // In a map with context, old rows may be meant as history or as delayed live rows, so `Auto` refuses
+        // them.
         let is_ambiguous = target.has_context && mode == LoadMode::Auto;
+        let max_age_ms = match target.events {
+            Some((_, lateness)) if is_ambiguous => Some(millis(lateness)),
+            _ => None,
+        };
+
         Ok(LoadPlan {
             mode,
             is_strict: skip_errors.map_or(is_history, |skips| !skips),
@@ -135,7 +155,7 @@ impl LoadPlan {
             started: now,
             schema: target.schema.cloned(),
             time,
-            max_age_ms: target.events.filter(|_| is_ambiguous).map(|(_, lateness)| millis(lateness)),
+            max_age_ms,
             labels,
             delay_ms,
             writable: if is_history { target.history_columns } else { Vec::new() },
@@ -158,7 +178,8 @@ impl LoadPlan {
         self.order.as_ref()
     }
 
-    /// Whether the rows are events that become known now. Those of history state when they did.
+    /// Whether the rows are events that become known now, and so take their admission times from their batch.
+    /// Rows of history state when they became known.
     pub fn needs_batch_times(&self) -> bool {
         self.order.is_some() && self.mode != LoadMode::History
     }
@@ -187,23 +208,37 @@ impl LoadPlan {
     /// and if the changes of a label are malformed.
     pub(super) fn check_times(&self, row: &[u8]) -> Result<()> {
         self.check_age(row)?;
-        let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(()) };
+        let Some(schema) = &self.schema else { return Ok(()) };
+        if self.labels.is_empty() {
+            return Ok(());
+        }
         let row = RowRef::trusted(schema, row)?;
+
         let check = |column: usize, at| {
             check_stated(&schema.columns()[column].name, at, self.time_of(row).map(Timestamp), self.started)
         };
         for label in &self.labels {
             let stated = row.i64(label.time).map(Timestamp);
             let listed = label.listed(row)?;
-            // A live row may change a stored label, which only its partition knows.
-            match &listed {
-                _ if self.mode != LoadMode::History => {}
-                Some(listed) => label.check_listed(row, listed, stated)?,
-                None if stated.is_some() && !label.is_true(row) => return Err(label.time_without_label(row)),
-                None => {}
+
+            // Only history must be consistent in itself. A live row may change a stored label, which only its
+            // partition knows.
+            if self.mode == LoadMode::History {
+                match &listed {
+                    Some(listed) => label.check_listed(row, listed, stated)?,
+                    None if stated.is_some() && !label.is_true(row) => {
+                        return Err(label.time_without_label(row));
+                    }
+                    None => {}
+                }
             }
-            stated.map_or(Ok(()), |at| check(label.time, at))?;
-            listed.iter().flat_map(|listed| &listed.0).try_for_each(|at| check(label.changes, *at))?;
+
+            if let Some(stated) = stated {
+                check(label.time, stated)?;
+            }
+            for change in listed.iter().flat_map(|listed| &listed.0) {
+                check(label.changes, *change)?;
+            }
         }
         Ok(())
     }
@@ -217,13 +252,15 @@ impl LoadPlan {
         let (Some(schema), Some(max_age_ms)) = (&self.schema, self.max_age_ms) else { return Ok(()) };
         match self.time_of(RowRef::trusted(schema, row)?) {
             Some(time) if self.started.0.saturating_sub(time) > max_age_ms => Err(Error::invalid(format!(
-                "the event time {} is more than the map's lateness of {} ago: the load must say whether it is history or live",
+                "the event time {} is more than the map's lateness of {} ago: the load must say whether it \
+                 is history or live",
                 Timestamp(time),
                 duration::format(max_age_ms)
             ))
             .hint(
-                "`--history` replays old rows in the order of their times, `--live` scores delayed rows now; over HTTP and in \
-                 Python set `history` to true or false, in gRPC set `live`, in Rust call `Map::load`",
+                "`--history` replays old rows in the order of their times, `--live` scores delayed rows \
+                 now; over HTTP and in Python set `history` to true or false, in gRPC set `live`, in Rust \
+                 call `Map::load`",
             )),
             _ => Ok(()),
         }
@@ -235,10 +272,12 @@ impl LoadPlan {
     /// `invalid` if a row of history has such a label, and the load has no label delay.
     pub(super) fn date_labels(&self, row: &[u8]) -> Result<Option<Vec<u8>>> {
         let needs_times = self.mode == LoadMode::History || self.delay_ms.is_some();
-        let Some(schema) = self.schema.as_ref().filter(|_| needs_times && !self.labels.is_empty()) else {
+        let Some(schema) = &self.schema else { return Ok(None) };
+        if !needs_times || self.labels.is_empty() {
             return Ok(None);
-        };
+        }
         let values = RowRef::trusted(schema, row)?;
+
         let mut times = Vec::new();
         for label in &self.labels {
             if !label.is_true(values) || label.stored(values)?.last().is_some() {
@@ -247,10 +286,11 @@ impl LoadPlan {
             let Some((event, delay_ms)) = self.time_of(values).zip(self.delay_ms) else {
                 return Err(undated(*label, values));
             };
-            // The row's own time may be a little ahead of the clock.
+            // The label must come after its row, even if the row's own time is a little ahead of the clock.
             let at = event.saturating_add(delay_ms).min(self.started.0).max(event.saturating_add(1));
             times.push((label.time, Scalar::Timestamp(Timestamp(at))));
         }
+
         (!times.is_empty()).then(|| with_scores(schema, row, &times)).transpose()
     }
 
@@ -286,8 +326,8 @@ fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> 
 
 fn undated(label: BoolLabel, row: RowRef<'_>) -> Error {
     label.change_without_time(row).hint(
-        "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP, in Rust and in Python \
-         `label_delay`",
+        "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over \
+         HTTP, in Rust and in Python `label_delay`",
     )
 }
 

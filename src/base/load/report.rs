@@ -1,4 +1,4 @@
-//! The report of a load.
+//! The report that a bulk load returns to its user: how many rows had each outcome, with notes and warnings.
 
 use embergrid_types::counted;
 use schemars::JsonSchema;
@@ -11,8 +11,8 @@ const MISSED: &str = "missed a read of their context: `__context` names the sect
 const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";
 const EXISTED: &str =
     "existed: a stored event keeps its features, scores and decisions, and is not counted again";
-const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
-                        it is loaded";
+const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling \
+                        features, also once it is loaded";
 
 /// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and
 /// `unsent`.
@@ -60,8 +60,8 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
-    /// Whether to start the replay. Replayed windows are final, so an incomplete load is not replayed: they
-    /// would lack the rest.
+    /// Whether to start the replay, which gives loaded history its context and scores. Replayed windows are
+    /// final, so an incomplete load is not replayed: the windows would lack the remaining rows for good.
     pub fn is_ready_for_replay(&self) -> bool {
         self.needs_replay && self.failed + self.unsent == 0
     }
@@ -70,11 +70,15 @@ impl LoadReport {
     pub(super) fn conclude(mut self, plan: &LoadPlan, has_gaps: bool) -> Self {
         let answered = self.acknowledged + self.absent + self.ambiguous + self.skipped + self.failed;
         self.unsent = self.read.saturating_sub(answered);
+
         for (rows, what) in [(self.missed, MISSED), (self.fallbacks, FALLBACKS), (self.existed, EXISTED)] {
-            self.notes.extend((rows > 0).then(|| format!("{} {what}", counted(rows, "row"))));
+            if rows > 0 {
+                self.notes.push(format!("{} {what}", counted(rows, "row")));
+            }
         }
-        self.notes
-            .extend((has_gaps && self.acknowledged > 0 && plan.order().is_some()).then(|| LEFT_OUT.into()));
+        if has_gaps && self.acknowledged > 0 && plan.order().is_some() {
+            self.notes.push(LEFT_OUT.into());
+        }
         if self.absent > 0 && plan.has_labels && plan.mode() != LoadMode::Correction {
             self.notes.push(LABEL_WITHOUT_ROW.into());
         }

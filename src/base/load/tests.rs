@@ -5,14 +5,13 @@ use embergrid_types::{Timestamp, WindowKey};
 use super::*;
 
 fn load(mode: LoadMode, skip_errors: Option<bool>) -> Load<()> {
-    let (history_columns, window_times) = Default::default();
     let target = LoadTarget {
         schema: None,
         events: None,
         labels: &[],
         has_context: true,
-        history_columns,
-        window_times,
+        history_columns: Default::default(),
+        window_times: Default::default(),
     };
     let plan = LoadPlan::new(target, LoadOptions { mode, label_delay: None, skip_errors }, Timestamp(0));
     Load::new(plan.unwrap(), LoadInput::Rows, 0)

@@ -1,4 +1,9 @@
-//! Gives turns to the rows of a batch that share a window state of another entity (protocol rule 93).
+//! Ranks the rows of a batch that share a window state of another entity.
+//!
+//! A window state is the stored summary of one entity's events. Payments by different cards may go to
+//! different partitions, yet all read the state of one merchant, and each must count those before it in the
+//! batch. So the sender numbers them, and the merchant's partition answers their reads in the order of these
+//! ranks (protocol rule 93).
 
 use embergrid_types::{Key, KeyKind, Turn, WindowKey};
 
@@ -11,8 +16,8 @@ use crate::{
 /// events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
 
-/// The turns of each row, given the window states that each reads or counts in. A row that shares none gets
-/// no turn. The result ends before the first row that would exceed [`ORDERED_ROWS`], and so must the batch.
+/// The ranks of each row, given the window states that each reads or counts in. A row that shares none gets
+/// no rank. The result ends before the first row that would exceed [`ORDERED_ROWS`], and so must the batch.
 /// `batch` must be random.
 pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Turn>> {
     let mut uses = Vec::new();
@@ -21,10 +26,12 @@ pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Tur
     }
     uses.sort_unstable();
     uses.dedup();
+
     let same_window = |one: &(WindowKey, usize), other: &(WindowKey, usize)| one.0 == other.0;
     let excess = uses.chunk_by(same_window).filter_map(|uses| Some(uses.get(ORDERED_ROWS)?.1));
     let mut turns = vec![Vec::new(); excess.min().unwrap_or(rows.len())];
     uses.retain(|(_, row)| *row < turns.len());
+
     for shared in uses.chunk_by(same_window).filter(|uses| uses.len() > 1) {
         for (rank, &(window, row)) in (0..=u8::MAX).zip(shared) {
             turns[row].push(Turn { window, batch, rank });
@@ -33,8 +40,8 @@ pub fn assign_turns(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Tur
     turns
 }
 
-/// The row of a put; none if a node refuses it before it reaches its partition. Such a row must get no turn,
-/// because only a partition skips one.
+/// The row of a put; none if a node refuses it before it reaches its partition. Such a row must get no rank:
+/// only a partition reports that a rank is skipped, so the later rows would wait for it.
 pub fn admissible_row<'a>(
     schema: &'a Schema,
     key_kind: Option<KeyKind>,

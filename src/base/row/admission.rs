@@ -1,10 +1,13 @@
 //! Validation of a row before it is written to a map.
+//!
+//! [`RowRef::new`] only checks that bytes are a well-formed row. The checks here add the rules of the schema:
+//! required values, ranges, and that clients do not write the columns that the grid fills.
 
 use embergrid_types::{Class, Error, Key, Result, SchemaId};
 
 use super::{Column, RowRef, Schema, check_affinity, convert, layout::set_bits};
 
-/// The origin of a row.
+/// The author of a row, which decides whether it may have values in the columns that the grid fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// A client: score columns must be null.
@@ -30,9 +33,11 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     if is_older && let Some(added) = added_since(schema, row.schema_id()).next() {
         return Err(outdated_row(&schema.columns()[added]));
     }
+
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
     }
+
     if let Some(at) =
         set_bits(row.marks()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
     {
@@ -42,6 +47,9 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
         ))
         .hint("pack the row again from its values"));
     }
+
+    // The bitmaps settle the usual case, in which all generated columns are null. They cannot be compared for
+    // an older row, whose null bitmap lacks the newer columns.
     let is_forged = |i: usize| !row.is_null(i) && schema.columns()[i].is_generated();
     if writer == Writer::Client
         && (is_older || !schema.generated().is_within(row.nulls()))
@@ -49,6 +57,7 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     {
         return Err(first(schema, is_forged, convert::generated_written));
     }
+
     schema.ranged().try_for_each(|i| match row.f64(i) {
         Some(number) if !schema.columns()[i].admits(number) => {
             convert::in_range(&schema.columns()[i], row.value(i))

@@ -1,4 +1,7 @@
 //! Affinity columns: a column whose value is part of the key, and decides the row's partition.
+//!
+//! With `card` as the affinity column, all payments of one card share a partition. A write may leave the
+//! affinity out of its key, because the row has it. A key that comes without a row must have it.
 
 use std::borrow::Cow;
 
@@ -19,6 +22,7 @@ pub fn with_affinity(key: Key, row: RowRef<'_>) -> Result<Key> {
         Scalar::Null => return Err(super::convert::missing(column)),
         number => number.to_string().into(),
     };
+
     match key.affinity() {
         None => Ok(Key::new(key.payload(), Some(affinity.as_bytes()))?),
         Some(given) if given == affinity.as_bytes() => Ok(key),
@@ -49,6 +53,7 @@ pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
         let Column { name, kind, .. } = &schema.columns()[at];
         return check_entity(name, *kind, affinity);
     }
+
     let column = &schema.columns()[at].name;
     Err(Error::invalid(format!("the key {key} lacks its affinity, the row's `{column}`")).hint(format!(
         "give the `{column}` with the key (`--affinity VALUE`), or find the row with `map query --where`"

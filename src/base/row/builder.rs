@@ -1,4 +1,9 @@
-//! Builds packed rows.
+//! Builds packed rows, the binary form in which rows are sent, stored and scored (see
+//! [`layout`](super::layout)).
+//!
+//! A [`Builder`] starts from a row of nulls. Values of a fixed width are written in place. Texts and bytes
+//! are appended in the order in which they are set, and are put into the order of the layout at the end, if
+//! necessary.
 
 use embergrid_types::{Error, Result, TimeUnit};
 
@@ -20,7 +25,7 @@ pub struct Builder<'s> {
     /// Header, bitmap, fixed section and offsets, and then the bytes of `str` and `bytes` columns in the
     /// order in which they were set.
     row: Vec<u8>,
-    /// For each element of the variable section, where it lies in `row`.
+    /// For each element of the variable section, its start and end in `row`.
     spans: Vec<(usize, usize)>,
 }
 
@@ -81,6 +86,7 @@ impl<'s> Builder<'s> {
         };
         let admits = |number: f64| !column.is_generated() && column.admits(number);
         let cell = self.row.get_mut(self.fixed_at + slot.at()..).unwrap_or_default();
+
         match (value, slot.kind) {
             (Scalar::Bool(flag), Kind::Bool) if !column.is_generated() => cell[0] = flag.into(),
             (Scalar::F64(number), Kind::F64) if admits(number) => {
@@ -120,6 +126,7 @@ impl<'s> Builder<'s> {
             }
             _ => return false,
         }
+
         mark(&mut self.row, slot.rank(), false);
         true
     }
@@ -139,6 +146,7 @@ impl<'s> Builder<'s> {
         {
             return Err(convert::generated_written(column));
         }
+
         match slot.span() {
             Span::Fixed { at, len } => {
                 let start = self.fixed_at + at;
@@ -178,6 +186,8 @@ impl<'s> Builder<'s> {
     /// The packed row with whatever was set: for a reply, not for a map.
     pub fn finish_partial(mut self) -> Result<Vec<u8>> {
         let layout = self.schema.layout();
+
+        // Write the end offset of each element of the variable section.
         let mut end = layout.variable_at;
         let mut is_ordered = true;
         let offsets = self.row[layout.offsets_at..layout.variable_at].as_chunks_mut().0;
@@ -186,9 +196,12 @@ impl<'s> Builder<'s> {
             end += to - from;
             *offset = ((end - layout.variable_at) as u32).to_le_bytes();
         }
+
         if end > MAX_ROW_BYTES {
             return Err(too_long(end));
         }
+
+        // Values that were set out of order, or set twice, are copied into their places.
         if !is_ordered {
             let unordered = self.row.split_off(layout.variable_at);
             for (from, to) in self.spans.into_iter().filter(|(from, to)| from < to) {
@@ -225,6 +238,8 @@ pub(super) fn blank(schema: &Schema) -> Vec<u8> {
     let mut head = Vec::with_capacity(layout.variable_at + 16 * layout.variables());
     head.resize(layout.variable_at, 0);
     head[..HEADER_BYTES].copy_from_slice(&schema.id().0.to_le_bytes());
+
+    // Every column is null, and the bits beyond the last column are 0.
     let bitmap = &mut head[HEADER_BYTES..layout.fixed_at];
     bitmap.fill(0xff);
     if let (Some(last), used @ 1..) = (bitmap.last_mut(), layout.slots % 8) {

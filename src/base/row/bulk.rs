@@ -7,7 +7,7 @@ use super::Schema;
 /// Refuses a row, or a header, that leaves out one of the columns `inputs`, which models read: it would be
 /// scored as null.
 ///
-/// `is_given` tells by index and name whether a column is there, be it as an explicit null.
+/// `is_given` tells by index and name whether a column is present. An explicit null counts as present.
 pub fn require_inputs(
     schema: &Schema,
     inputs: &[usize],

@@ -1,4 +1,5 @@
-//! Reads of primitive columns at their fixed offsets, in one row or down a batch.
+//! Fast reads of primitive columns (numbers, bools and timestamps), which lie at fixed offsets in a packed
+//! row. [`Cells`] reads from one row, and [`Slot::scan`] reads one column of many rows.
 #![deny(clippy::indexing_slicing)]
 
 use embergrid_types::Timestamp;

@@ -1,4 +1,4 @@
-//! One column of a schema.
+//! One column of a schema: its name and type, its constraints, and whether clients or the grid fill it.
 
 use embergrid_types::SchemaId;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ impl Column {
         }
     }
 
-    /// A column that a binding fills.
+    /// A column that a binding fills with the output of its model.
     pub fn score(name: impl Into<String>, kind: Kind) -> Self {
         Column { is_score: true, nullable: true, ..Column::new(name, kind) }
     }

@@ -16,14 +16,18 @@ pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>
     if value.is_null() {
         return if column.nullable { Ok(Scalar::Null) } else { Err(missing(column)) };
     }
+
     let stored = match value.kind() == Some(column.kind) {
         true => value,
         false => cast(column.kind, value, unit).map_err(|why| misfit(column, shown(value), why))?,
     };
-    // A time that the grid has computed is kept: its row is not at fault.
+
+    // Only a client's time must lie in the calendar. One that the grid has computed is kept, because its row
+    // is not at fault.
     if matches!(stored, Scalar::Timestamp(at) if !at.is_in_range()) && !column.is_generated() {
         return Err(misfit(column, value, Misfit::Range));
     }
+
     if column.min.is_some() || column.max.is_some() {
         in_range(column, stored)?;
     }
@@ -37,8 +41,8 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
         (_, Misfit::Inexact) => error.hint(rounding::HINT),
         (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
-            "write RFC 3339 text or epoch milliseconds; a put or a load can give the unit instead: `--time-unit {0}`, over HTTP and in \
-             Python `time_unit={0}`",
+            "write RFC 3339 text or epoch milliseconds; a put or a load can give the unit instead: \
+             `--time-unit {0}`, over HTTP and in Python `time_unit={0}`",
             likely.symbol()
         )),
         (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {
@@ -79,6 +83,7 @@ pub(super) fn in_range(column: &Column, value: Scalar<'_>) -> Result<()> {
     if value.as_f64().is_none_or(|number| column.admits(number)) {
         return Ok(());
     }
+
     let bounds = match (column.min, column.max) {
         (Some(min), Some(max)) => format!("{min} to {max}"),
         (Some(min), None) => format!("at least {min}"),
@@ -105,6 +110,7 @@ pub(super) fn generated_written(column: &Column) -> Error {
         .hint("leave it out; the binding fills it")
 }
 
+/// The reason why a column cannot hold a value.
 #[derive(Clone, Copy)]
 enum Misfit {
     Type,
@@ -178,6 +184,7 @@ fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<T
     }
 }
 
+/// The integer that a float stands for, if that is beyond doubt.
 fn whole(number: f64) -> std::result::Result<i64, Misfit> {
     // From 2^53 on several integers share one float: which of them was written is not known any more.
     const EXACT: f64 = 9_007_199_254_740_992.0;

@@ -1,4 +1,5 @@
-//! Structs from rows.
+//! A serde deserializer that reads a packed row into the caller's struct or map. [`Columns`] presents the row
+//! as a map from names to values, and [`Cell`] presents one value.
 
 use std::fmt;
 
@@ -109,6 +110,7 @@ impl Cell<'_> {
             Scalar::Timestamp(at) => at.0,
             _ => return Ok(()),
         };
+
         if round_trip(integer) == i128::from(integer) {
             return Ok(());
         }

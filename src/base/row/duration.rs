@@ -1,4 +1,4 @@
-//! Durations as schema files write them: `24h`.
+//! Parses and formats durations as schema files write them: an integer and a unit, such as `24h`.
 
 use embergrid_types::{Error, Result, shown_name};
 
@@ -9,8 +9,10 @@ const UNITS: [(&str, i64); 6] =
 /// Reads a duration as milliseconds.
 pub fn parse(text: &str, max_days: i64) -> Result<i64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    // A bare `0` needs no unit.
     let unit_ms = UNITS.iter().find(|(name, _)| *name == unit || text == "0").map(|(_, ms)| *ms);
     let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));
+
     ms.filter(|ms| *ms <= max_days * DAY_MS).ok_or_else(|| {
         Error::invalid(format!("`{}` is not a length of time of at most {max_days} days", shown_name(text)))
             .hint("write an integer and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")

@@ -1,4 +1,9 @@
-//! Changes the columns of a packed row that the grid fills, and their [marks](super::layout).
+//! Changes a packed row in place, to fill in the columns that the grid computes: features, context and
+//! scores.
+//!
+//! An [`Editor`] also maintains the row's *missing flags*, a bitmap at the end of the
+//! [layout](super::layout). A flag says that a column should have a value that could not be had, which is not
+//! the same as an ordinary null. On a score column it says that the score is stale.
 
 use embergrid_types::{Error, Result};
 
@@ -17,9 +22,9 @@ const SPARE_BYTES: usize = 48;
 pub struct Editor<'s> {
     schema: &'s Schema,
     layout: &'s Layout,
-    /// The row. Its marks may end with zeros.
+    /// The row. Until [`finish`](Self::finish), its missing flags may end with zero bytes.
     bytes: Vec<u8>,
-    /// The offset of the marks.
+    /// The offset of the missing flags.
     marks_at: usize,
 }
 
@@ -38,7 +43,8 @@ impl<'s> Editor<'s> {
         Ok(Editor { schema, layout: schema.layout(), bytes, marks_at })
     }
 
-    /// Takes the row out of a buffer, without a copy. `None` if it has to be repacked, which leaves it there.
+    /// Takes the row out of a buffer, without a copy. Returns `None`, and leaves the buffer as it is, if the
+    /// row has to be repacked.
     #[inline]
     pub fn take(schema: &'s Schema, row: &mut Vec<u8>) -> Option<Self> {
         let marks_at = marks_at(RowRef::trusted(schema, row).ok()?)?;
@@ -55,6 +61,7 @@ impl<'s> Editor<'s> {
         }
     }
 
+    /// Packs a row of an older schema again, in the layout of `schema`.
     #[cold]
     fn repack(schema: &'s Schema, row: RowRef<'_>) -> Result<Self> {
         let mut builder = Builder::of(schema, Writer::Grid);
@@ -62,6 +69,7 @@ impl<'s> Editor<'s> {
             builder.set(at, value)?;
         }
         let bytes = builder.finish_partial()?;
+
         let columns = schema.columns();
         let mut editor = Editor { schema, layout: schema.layout(), marks_at: bytes.len(), bytes };
         editor.mark(
@@ -70,7 +78,7 @@ impl<'s> Editor<'s> {
         Ok(editor)
     }
 
-    /// Sets a column, and clears its mark.
+    /// Sets a column, and clears its missing flag.
     ///
     /// # Errors
     /// `invalid` if the column cannot hold the value.
@@ -83,6 +91,7 @@ impl<'s> Editor<'s> {
         let Some(slot) = self.schema.slots().get(at).filter(|slot| slot.is_unconstrained) else {
             return self.set_checked(at, *value);
         };
+
         match *value {
             Scalar::F64(number) if matches!(slot.kind, Kind::F64) => self.store(slot, number.to_le_bytes()),
             Scalar::I64(number) if matches!(slot.kind, Kind::I64) => self.store(slot, number.to_le_bytes()),
@@ -94,12 +103,14 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
+    /// Writes a value of a fixed width, and clears its null bit and its missing flag.
     #[inline(always)]
     fn store<const N: usize>(&mut self, slot: &Slot, value: [u8; N]) {
         let row = &mut self.bytes[..];
         let start = self.layout.fixed_at + slot.at();
         let byte = slot.rank() / 8;
         let others = !(1 << (slot.rank() % 8));
+
         row[start..start + N].copy_from_slice(&value);
         row[HEADER_BYTES + byte] &= others;
         if let Some(marks) = row.get_mut(self.marks_at + byte) {
@@ -120,7 +131,8 @@ impl<'s> Editor<'s> {
     fn set_fitting(&mut self, slot: Slot, value: Scalar<'_>) -> Result<()> {
         match slot.span() {
             Span::Fixed { at, len } => store(&mut self.bytes[self.layout.fixed_at + at..][..len], value),
-            // A later value may shorten a row that is too long by now.
+            // A row that is too long by now may be shortened by a later value, so the exact limit is checked
+            // only in `finish`.
             Span::Variable { .. } if self.marks_at > 2 * MAX_ROW_BYTES => {
                 return Err(too_long(self.marks_at));
             }
@@ -131,6 +143,7 @@ impl<'s> Editor<'s> {
                 self.marks_at = self.bytes.len().saturating_sub(marks);
             }
         }
+
         mark(&mut self.bytes, slot.rank(), value.is_null());
         if let Some(marks) = self.bytes.get_mut(self.marks_at + slot.rank() / 8) {
             *marks &= !(1 << (slot.rank() % 8));
@@ -169,10 +182,12 @@ impl<'s> Editor<'s> {
     /// Marks all rolling features, context and computed columns as missing.
     pub fn mark_derived(&mut self) {
         let derived = self.schema.derived().bitmap();
-        self.marks().iter_mut().zip(derived).for_each(|(marks, derived)| *marks |= derived);
+        for (marks, derived) in self.marks().iter_mut().zip(derived) {
+            *marks |= derived;
+        }
     }
 
-    /// The marks, with a bit for every column.
+    /// The missing flags, extended so that they have a bit for every column.
     #[inline]
     fn marks(&mut self) -> &mut [u8] {
         self.bytes.resize(self.marks_at + self.layout.slots.div_ceil(8), 0);
@@ -184,11 +199,12 @@ impl<'s> Editor<'s> {
         columns.into_iter().try_for_each(|at| self.set(at, Scalar::Null).map(|()| self.mark([at])))
     }
 
-    /// Copies columns with their marks from a row that the same schema reads. The errors are those of
+    /// Copies columns with their missing flags from a row that the same schema reads. The errors are those of
     /// [`set`](Self::set).
     pub fn copy(&mut self, from: RowRef<'_>, columns: impl IntoIterator<Item = usize>) -> Result<()> {
         let has_marks = has_marks(from);
         let cells = from.cells();
+
         columns.into_iter().try_for_each(|at| {
             match self.schema.slots().get(at) {
                 Some(slot @ Slot { kind: Kind::I64 | Kind::F64, is_unconstrained: true, .. })
@@ -211,6 +227,7 @@ impl<'s> Editor<'s> {
     /// `invalid` if it is too long.
     #[inline]
     pub fn finish(mut self) -> Result<Vec<u8>> {
+        // In the canonical form, the missing flags have no trailing zero bytes.
         while self.bytes.len() > self.marks_at && self.bytes.pop_if(|marks| *marks == 0).is_some() {}
         if self.bytes.len() > MAX_ROW_BYTES { Err(too_long(self.bytes.len())) } else { Ok(self.bytes) }
     }
@@ -249,6 +266,7 @@ pub fn keep_missing(
     if !has_marks(before) {
         return Ok(after);
     }
+
     let schema = before.schema();
     let row = RowRef::trusted(schema, &after)?;
     let mut editor = Editor::new(schema, &after)?;
@@ -256,14 +274,14 @@ pub fn keep_missing(
     editor.finish()
 }
 
-/// The offset of the marks of a row; `None` unless it has the present layout.
+/// The offset of the missing flags of a row; `None` unless it has the present layout.
 #[inline]
 fn marks_at(row: RowRef<'_>) -> Option<usize> {
     Some(row.bytes().len() - row.marks().len())
         .filter(|at| row.schema_id() == row.schema().id() && *at >= row.schema().layout().variable_at)
 }
 
-/// Whether a row has marks, or would get some if it were repacked.
+/// Whether a row has missing flags, or would get some if it were repacked.
 fn has_marks(row: RowRef<'_>) -> bool {
     row.has_marks() || row.schema_id() != row.schema().id()
 }
@@ -285,9 +303,14 @@ fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -
     let offset = |end: &[u8; 4]| u32::from_le_bytes(*end) as usize;
     let start = before.last().map_or(0, offset);
     let old = variable.get(start..offset(ends.first()?))?.len();
+
+    // The end offsets of this element and of all later ones move by the change in length.
     for end in ends {
         *end = ((offset(end) + new.len()).checked_sub(old)? as u32).to_le_bytes();
     }
+
+    // Appending grows the row. If the element is not at the end of the row, the bytes after it move, and it
+    // is copied into its place.
     let at = layout.variable_at + start;
     let before = row.len();
     let after = row.len() + new.len() - old;

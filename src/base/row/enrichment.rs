@@ -1,5 +1,11 @@
-//! The checked definition of labels, context and computed columns: what the grid adds to a row beside its
-//! rolling features.
+//! The checked definition of what the grid adds to a row beside its rolling features:
+//!
+//! - *labels*: columns whose values become known only after the row was scored, such as `is_fraud`;
+//! - *context*: values that a write reads from other partitions. Each read is a [`Section`];
+//! - *computed columns*: SQL expressions over the other columns of the row.
+//!
+//! A section or computed column that is removed from the definition is *retired*: its columns stay, because a
+//! schema never loses one. It is *revived* if it is added again.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -24,8 +30,8 @@ pub const MAX_COMPUTED: usize = 128;
 pub const MAX_AHEAD_MS: i64 = 60_000;
 
 /// The hint for an update that finds no row in a map with labels.
-pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its key and affinity, and \
-                                     keep the map's `ttl` longer than the delay of its labels";
+pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its \
+    key and affinity, and keep the map's `ttl` longer than the delay of its labels";
 
 /// The labels, the context and the computed columns of a map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +105,7 @@ pub struct Computed {
     pub expression: String,
     /// Whether it is no longer computed. Its column stays.
     pub is_retired: bool,
-    /// When it last returned, in the order of schemas.
+    /// The schema version that last re-added this column.
     pub revived_at: Option<SchemaId>,
 }
 
@@ -189,8 +195,12 @@ impl Enrichment {
             Some(label) if label == name => "a label".to_owned(),
             Some(label) => format!("the time of the label `{label}`"),
         };
-        Err(Error::invalid(format!("the column `{name}` is {what}, which is not known when the row is scored"))
-            .hint("reading it would leak the future into training data; to count earlier labels, use `on` under [[context.windows]]"))
+
+        let message = format!("the column `{name}` is {what}, which is not known when the row is scored");
+        Err(Error::invalid(message).hint(
+            "reading it would leak the future into training data; to count earlier labels, use `on` under \
+             [[context.windows]]",
+        ))
     }
 }
 
@@ -250,8 +260,9 @@ impl Windows {
         self.features.iter().filter(|feature| !feature.is_retired)
     }
 
-    /// The names for its entities. With `read_by`, what an account has received is also the sender's window
-    /// state.
+    /// The expressions that name its entities: `entity`, and `read_by` if there is one. Both name the same
+    /// window states: the state that counts what an account has received is read when that account is the
+    /// sender.
     pub fn entity_names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.entity.as_str()).chain(self.read_by.as_deref())
     }

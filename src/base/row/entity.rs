@@ -1,4 +1,5 @@
-//! The values of entities. Keys hold them as bytes, with an integer in decimal; users write them as text.
+//! Converts the values that identify entities. An entity is the subject of events, such as a card. Keys hold
+//! its value as bytes, with an integer in decimal; users write it as text.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use embergrid_types::{Error, Key, KeyError, KeyRef, Result, shown_name};
@@ -51,6 +52,7 @@ pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {
     if is_decimal || matches!(kind, Kind::Str | Kind::Bytes) {
         return Ok(());
     }
+
     Err(invalid_value(name, kind, &String::from_utf8_lossy(affinity))
         .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
 }

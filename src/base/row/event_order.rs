@@ -1,7 +1,7 @@
 //! The order in which a bulk write admits the events of a map with rolling features: by event time, then key.
 //!
-//! History that states its admission times, as an export does, goes by those instead. Its late events then
-//! come late again.
+//! History that states its admission times (when the grid came to know each row), as an export does, is
+//! sorted by those instead. Events that arrived late the first time then arrive late again.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -40,6 +40,7 @@ impl EventOrder {
             let time_us = self.admitted.and_then(|at| row.i64(at)).unwrap_or(event_us);
             Some(SortKey { time_us, key: with_affinity(key.clone(), row).ok()? })
         };
+
         let sort_key = RowRef::trusted(&self.schema, row).ok().and_then(of_row);
         sort_key.unwrap_or_else(|| SortKey { time_us: i64::MIN, key: key.clone() })
     }
@@ -51,10 +52,12 @@ pub fn event_order(rows: &[SortKey]) -> Vec<usize> {
     let mut latest = HashMap::with_capacity(rows.len());
     let mut sorted = Vec::with_capacity(rows.len());
     for (index, SortKey { time_us, key }) in rows.iter().enumerate() {
+        // A row never sorts before an earlier row with its key.
         let latest = latest.entry(key).or_insert(*time_us);
         *latest = (*time_us).max(*latest);
         sorted.push((*latest, key, index));
     }
+
     sorted.sort_unstable();
     sorted.into_iter().map(|(.., index)| index).collect()
 }

@@ -28,7 +28,7 @@ impl Expiry {
         }
     }
 
-    /// The same for an age, which may be 0.
+    /// Like [`parse_ms`](Self::parse_ms), for an age, which may be 0.
     pub fn parse_age_ms(text: &str) -> Result<u64> {
         duration::parse(text, MAX_DAYS).map(i64::unsigned_abs)
     }

@@ -63,7 +63,10 @@ impl Observed {
     /// As [`kind`](Self::kind), for the cells of a text file. Any cell is a valid `str`, which is the
     /// fallback.
     pub fn text_kind(&self) -> Kind {
-        self.kind.filter(|_| self.conflict.is_none()).unwrap_or(Kind::Str)
+        match self.kind {
+            Some(kind) if self.conflict.is_none() => kind,
+            _ => Kind::Str,
+        }
     }
 
     /// As [`feature_kind`](Self::feature_kind), for the cells of a text file. A few cells that the model
@@ -75,6 +78,7 @@ impl Observed {
         }
     }
 
+    /// Applies rules 3 and 4 to a column of this `kind` that a model reads as `input`.
     fn adapt(&self, kind: Kind, input: Kind) -> Kind {
         match (kind, widen(input)) {
             (Kind::I64, Kind::F64) if !self.has_large_integers => Kind::F64,

@@ -54,7 +54,8 @@ impl JsonSchema for Scalar<'_> {
         json_schema!({
             "type": ["null", "boolean", "number", "string", "array"],
             "items": { "type": ["number", "string"] },
-            "description": "Bytes are base64, timestamps RFC 3339, vectors arrays. Floats may be `NaN`, `Infinity` or `-Infinity`, as strings.",
+            "description": "Bytes are base64, timestamps RFC 3339, vectors arrays. Floats may be `NaN`, \
+                `Infinity` or `-Infinity`, as strings.",
         })
     }
 }
@@ -139,6 +140,7 @@ pub(super) fn base64(column: &Column, text: &str) -> Result<Vec<u8>> {
         .map_err(|error| Error::invalid(format!("the column `{}` is not base64: {error}", column.name)))
 }
 
+/// Packs the elements of a JSON array as little-endian `f32`.
 pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(elements.len() * 4);
     for (at, element) in elements.iter().enumerate() {
@@ -153,6 +155,7 @@ pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
         let refuse =
             |what: &str| Err(Error::invalid(format!("the column `{}[{at}]` {what}: {element}", column.name)));
         let Some(number) = number else { return refuse("is not a number") };
+
         let written: &dyn Display = if let Value::String(text) = element { text } else { element };
         check_rounding(format_args!("{}[{at}]", column.name), column.kind, written, number)?;
         let Some(number) = narrow(number) else { return refuse("does not fit a 32-bit float") };
@@ -279,8 +282,8 @@ mod tests {
             (
                 "double",
                 json!(u64::MAX),
-                "the column `double` is f64: 18446744073709551615 would be rounded as a float (keep it in a column \
-                 of i64 or str; if it may be rounded, write it as a float, with a decimal point)",
+                "the column `double` is f64: 18446744073709551615 would be rounded as a float (keep it in a \
+                 column of i64 or str; if it may be rounded, write it as a float, with a decimal point)",
             ),
             ("double", json!(-1), "the column `double` takes at least 0, not -1"),
             ("name", json!(null), "the column `name` is missing (it is str and not nullable)"),

@@ -82,6 +82,7 @@ fn read(
     let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
     let mut reader =
         RowReader { builder, wide: WideIntegers::of(text), other, is_skipped, named, next: 0, refusal: None };
+
     let read = json.deserialize_any(&mut reader).and_then(|()| json.end());
     match reader.refusal {
         Some(refusal) => Ok(Err(refusal)),
@@ -94,6 +95,7 @@ fn not_an_object(error: &serde_json::Error) -> Error {
         .hint("write for example {\"amount\": 12.5}")
 }
 
+/// A serde visitor that sets a column for each member of a JSON object.
 struct RowReader<'a> {
     builder: Builder<'a>,
     wide: WideIntegers<'a>,
@@ -103,7 +105,7 @@ struct RowReader<'a> {
     named: Option<&'a mut Vec<usize>>,
     /// The column after the last one. Most clients send them in order, which saves the search.
     next: usize,
-    /// Kept here because serde's errors cannot carry a hint.
+    /// The error that has stopped the parser. It is kept here because serde's errors cannot carry a hint.
     refusal: Option<Error>,
 }
 
@@ -115,7 +117,7 @@ impl RowReader<'_> {
     fn column(&self, name: &str) -> Option<usize> {
         let schema = self.builder.schema();
         let is_next = schema.columns().get(self.next).is_some_and(|column| column.name == name);
-        is_next.then_some(self.next).or_else(|| schema.column(name))
+        if is_next { Some(self.next) } else { schema.column(name) }
     }
 
     #[inline(always)]
@@ -124,10 +126,14 @@ impl RowReader<'_> {
             let schema = self.builder.schema();
             return if (self.other)(name, value) { Ok(()) } else { schema.require(name).map(drop) };
         };
+
         self.next = column + 1;
         if let Some(named) = &mut self.named {
             named.push(column);
         }
+
+        // Bools and ordinary numbers take the builder's fast path. A very large float does not: it may be an
+        // integer that the parser has rounded.
         let is_set = match &value {
             Value::Bool(flag) => self.builder.try_set(column, Scalar::Bool(*flag)),
             Value::Number(number) if let Some(integer) = number.as_i64() => {
@@ -141,6 +147,7 @@ impl RowReader<'_> {
         if is_set {
             return Ok(());
         }
+
         self.wide.check(name, self.builder.schema().columns()[column].kind, &value)?;
         json::set(&mut self.builder, column, &value)
     }
@@ -164,6 +171,7 @@ impl<'de> Visitor<'de> for &mut RowReader<'_> {
                 members.next_value::<IgnoredAny>()?;
                 continue;
             }
+
             let column = self.column(&name);
             let depth = match column.map(|at| self.builder.schema().columns()[at].kind) {
                 Some(Kind::Vector(_)) => Depth::Vector,

@@ -1,5 +1,8 @@
-//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers that
-//! floats round.
+//! A small JSON tokenizer for two cases that serde_json does not handle.
+//!
+//! Python writes the bare words `NaN` and `Infinity`, which are not JSON: they are replaced, and the text is
+//! parsed again. And serde_json silently turns an integer beyond 64 bits into a float: its digits are found
+//! in the text, so that a value which would be rounded can be refused.
 
 use std::{cell::OnceCell, collections::HashMap};
 
@@ -31,6 +34,7 @@ pub fn with_bare_words<T>(
         if tokens(text).all(|token| replacement(token).is_none()) {
             return Err(error);
         }
+
         let replaced = tokens(text).flat_map(|token| replacement(token).unwrap_or(token));
         parse(&replaced.copied().collect::<Vec<u8>>())
     })
@@ -75,13 +79,13 @@ pub fn parse_lossless(text: &str) -> serde_json::Result<Value> {
 #[derive(Debug)]
 pub struct WideIntegers<'t> {
     text: &'t [u8],
-    /// By the kind of float that rounds them, and their bits as `f64`.
-    /// The text is searched only once a value is large enough to be one of them.
+    /// The literals, by the kind of float that rounds them and by their bits as `f64`. The text is searched
+    /// only once a value is large enough to be one of them.
     rounded: OnceCell<HashMap<(Kind, u64), &'t str>>,
 }
 
 impl<'t> WideIntegers<'t> {
-    /// Those of `text`.
+    /// The wide integers of `text`, which is not searched yet.
     pub fn of(text: &'t [u8]) -> Self {
         WideIntegers { text, rounded: OnceCell::new() }
     }
@@ -98,6 +102,7 @@ impl<'t> WideIntegers<'t> {
         }
     }
 
+    /// The integer literal that was parsed as `float`, if a column of this kind would round it.
     #[cold]
     fn written(&self, kind: Kind, float: f64) -> Option<&'t str> {
         let rounded = |kind, token: &'t [u8]| {
@@ -106,6 +111,7 @@ impl<'t> WideIntegers<'t> {
             rounds_integer(kind, literal, float).then_some(((kind, float.to_bits()), literal))
         };
         let all = tokens(self.text).flat_map(|token| [rounded(Kind::F32, token), rounded(Kind::F64, token)]);
+
         let kind = if matches!(kind, Kind::F32 | Kind::Vector(_)) { Kind::F32 } else { Kind::F64 };
         self.rounded.get_or_init(|| all.flatten().collect()).get(&(kind, float.to_bits())).copied()
     }

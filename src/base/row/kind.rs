@@ -1,4 +1,4 @@
-//! Column types.
+//! The types of columns, and their names in schema files.
 
 use std::{fmt, str::FromStr};
 
@@ -116,6 +116,7 @@ fn vector(text: &str) -> Result<Kind, Error> {
     }
 }
 
+/// The error for an unknown type. It suggests our name for a type such as `double`, or the nearest spelling.
 fn unknown(text: &str) -> Error {
     const ALIASES: [(&str, &str); 12] = [
         ("float", "f32"),
@@ -132,6 +133,7 @@ fn unknown(text: &str) -> Error {
         ("datetime", "timestamp"),
     ];
     const NAMES: [&str; 8] = ["bool", "i32", "i64", "f32", "f64", "str", "bytes", "timestamp"];
+
     let alias = ALIASES.iter().find(|(from, _)| *from == text).map(|(_, to)| *to);
     let error = Error::invalid(format!("`{text}` is not a type"));
     match alias.or_else(|| nearest(text, NAMES)) {

@@ -1,4 +1,9 @@
-//! The columns of a label of type `bool`, and the times at which it has changed (protocol rule 66).
+//! The columns of a label of type `bool`, and the times at which it has changed.
+//!
+//! A label, such as `is_fraud`, becomes known only after its row was scored, and may be taken back later.
+//! Windows may count it only while it was known to be true, so the row also stores when it changed: the
+//! latest change in `is_fraud_at`, and all changes in `is_fraud_changes` (protocol rule 66). This module
+//! parses and checks those times.
 
 use embergrid_types::{Error, Result, Timestamp, shown_name};
 
@@ -23,7 +28,7 @@ pub struct BoolLabel {
     pub changes: usize,
 }
 
-/// The times at which a label has turned true and was taken back, in turn and in ascending order.
+/// The times at which a label has alternately turned true and been taken back, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes(pub Vec<Timestamp>);
 
@@ -58,17 +63,22 @@ impl BoolLabel {
     /// `invalid` unless they are at most [`MAX_CHANGES`] times in ascending order.
     pub fn listed(self, row: RowRef<'_>) -> Result<Option<Changes>> {
         let Some(text) = row.value(self.changes).as_str() else { return Ok(None) };
+
         let mut changes = Changes::default();
         for word in text.split_ascii_whitespace() {
             let time = Timestamp::from_rfc3339(word).filter(|time| time.is_in_range());
             let Some(time) = time.filter(|time| Some(*time) > changes.last()) else {
                 let fault = if time.is_some() { "is not after the time before it" } else { "is not a time" };
-                return Err(Error::invalid(format!("in `{}`, `{}` {fault}", name(row, self.changes), shown_name(word)))
-                    .hint("list when the label turned true and when it was taken back, such as `2026-03-08T09:00:00Z 2026-03-20T14:00:00Z`"));
+                let message = format!("in `{}`, `{}` {fault}", name(row, self.changes), shown_name(word));
+                return Err(Error::invalid(message).hint(
+                    "list when the label turned true and when it was taken back, such as \
+                     `2026-03-08T09:00:00Z 2026-03-20T14:00:00Z`",
+                ));
             };
             changes.push(name(row, self.value), time)?;
         }
-        Ok(changes.last().map(|_| changes))
+
+        if changes.0.is_empty() { Ok(None) } else { Ok(Some(changes)) }
     }
 
     /// Refuses the changes that a written row lists, unless they end with its label and with the time
@@ -76,8 +86,10 @@ impl BoolLabel {
     pub fn check_listed(self, row: RowRef<'_>, listed: &Changes, stated: Option<Timestamp>) -> Result<()> {
         let [label, time, changes] = self.columns().map(|at| name(row, at));
         if listed.is_true() != self.is_true(row) {
-            return Err(Error::invalid(format!("`{changes}` does not agree with the label `{label}`"))
-                .hint("list an odd number of times for a true label, and an even number for one that was taken back"));
+            return Err(Error::invalid(format!("`{changes}` does not agree with the label `{label}`")).hint(
+                "list an odd number of times for a true label, and an even number for one that was \
+                 taken back",
+            ));
         }
         if stated.is_some() && stated != listed.last() {
             return Err(Error::invalid(format!("`{time}` is not the last time in `{changes}`"))
@@ -90,7 +102,8 @@ impl BoolLabel {
     pub fn time_without_label(self, row: RowRef<'_>) -> Error {
         let [label, time, changes] = self.columns().map(|at| name(row, at));
         Error::invalid(format!("`{time}` is set, but the label `{label}` is not true")).hint(format!(
-            "write null there if it never was; if it was taken back, list in `{changes}` when it turned true and when it was taken back"
+            "write null there if it never was; if it was taken back, list in `{changes}` when it turned \
+             true and when it was taken back"
         ))
     }
 
@@ -143,8 +156,11 @@ impl Changes {
     /// `invalid` beyond [`MAX_CHANGES`].
     pub fn push(&mut self, label: &str, time: Timestamp) -> Result<()> {
         if self.0.len() == MAX_CHANGES {
-            return Err(Error::invalid(format!("the label `{label}` of one row may change at most {MAX_CHANGES} times"))
-                .hint("check for two writers that undo each other; with its time stated, an outdated report changes nothing"));
+            let message = format!("the label `{label}` of one row may change at most {MAX_CHANGES} times");
+            return Err(Error::invalid(message).hint(
+                "check for two writers that undo each other; with its time stated, an outdated report \
+                 changes nothing",
+            ));
         }
         self.0.push(time);
         Ok(())

@@ -2,15 +2,15 @@
 //!
 //! ```text
 //! schema id (u32 LE)
-//! null bitmap      one bit a column, in slot order, set = null; bits beyond the last column are 0
+//! null bitmap      one bit per column, in slot order, set = null; bits beyond the last column are 0
 //! fixed section    in slot order, little-endian, unaligned; a null's bytes are 0
-//! offsets          u32 LE an element of the variable section: where it ends, from that section's start
+//! offsets          a u32 LE per element of the variable section: its end, from that section's start
 //! variable section the bytes of `str` and `bytes` columns in slot order; a null takes none
-//! marks            one bit a column, in slot order, without trailing zero bytes; most rows have none
+//! missing flags    one bit per column, in slot order, without trailing zero bytes; most rows have none
 //! ```
 //!
-//! A *mark* says that the value of a column is [missing](super::RowRef::is_missing), or in a score column,
-//! that it is [stale](super::RowRef::is_stale).
+//! A *missing flag* says that the value of a column is [missing](super::RowRef::is_missing), or in a score
+//! column, that it is [stale](super::RowRef::is_stale).
 //!
 //! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only
 //! appends slots, so the sections of an older row are prefixes of the newer layout's: a row is read with
@@ -84,9 +84,13 @@ impl Slot {
         let mut variables = 0;
         let mut slots = Vec::new();
         for (rank, column) in columns.enumerate() {
-            let (end, len) = column.kind.fixed_bytes().map_or((&mut variables, 1), |len| (&mut fixed, len));
+            let (end, len) = match column.kind.fixed_bytes() {
+                Some(len) => (&mut fixed, len),
+                None => (&mut variables, 1),
+            };
             let is_unconstrained =
                 column.is_generated() && column.nullable && column.min.or(column.max).is_none();
+
             // A schema has at most MAX_COLUMNS columns of at most 256 KiB each: all of it fits.
             let slot = Slot { kind: column.kind, rank: rank as u16, is_unconstrained, at: *end as u32 };
             *end += len;
@@ -108,9 +112,10 @@ impl Slot {
 
     #[inline]
     pub(super) fn span(self) -> Span {
-        self.kind
-            .fixed_bytes()
-            .map_or(Span::Variable { index: self.at() }, |len| Span::Fixed { at: self.at(), len })
+        match self.kind.fixed_bytes() {
+            Some(len) => Span::Fixed { at: self.at(), len },
+            None => Span::Variable { index: self.at() },
+        }
     }
 }
 
@@ -121,7 +126,9 @@ pub(super) struct SlotSet(Box<[u8]>);
 impl SlotSet {
     pub(super) fn of(slots: usize, members: impl Iterator<Item = usize>) -> Self {
         let mut bits = vec![0u8; slots.div_ceil(8)];
-        members.for_each(|rank| bits[rank / 8] |= 1 << (rank % 8));
+        for rank in members {
+            bits[rank / 8] |= 1 << (rank % 8);
+        }
         SlotSet(bits.into())
     }
 
@@ -150,7 +157,7 @@ pub(super) fn slot_bit(bitmap: &[u8], slot: Slot) -> Option<bool> {
     bitmap.get(slot.rank() / 8).map(|byte| byte & 1 << (slot.rank() % 8) != 0)
 }
 
-/// The first bit of this value from `from` on; the end of the bitmap if there is none.
+/// The index of the first bit at or after `from` that equals `value`; the end of the bitmap if there is none.
 #[inline]
 pub(super) fn next_bit(bitmap: &[u8], mut from: usize, value: bool) -> usize {
     while let Some(&byte) = bitmap.get(from / 8) {

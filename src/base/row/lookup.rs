@@ -1,4 +1,7 @@
-//! Completes keys that lack their affinity: a join with one scan over the keys of a map.
+//! Completes keys that lack their affinity, the part of a key that decides its partition.
+//!
+//! A bulk update may name a payment by its id alone, without its card, so its partition is unknown. The
+//! caller then scans the keys of the map once, and offers each to a [`KeyLookup`], which matches them by id.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Schema and packed row.
+//! Schemas, and the packed rows that they describe.
 //!
 //! A [`Schema`] names and types the columns of a feature map. A row travels, is stored and is scored in one
 //! packed form (see [`RowRef`] for the layout): reading a column is a bounds-checked load, with no parsing.

@@ -1,4 +1,8 @@
-//! Reading a packed row.
+//! Reads and validates packed rows.
+//!
+//! A [`RowRef`] reads columns straight from the bytes of a row, whose sections are described in
+//! [`layout`](super::layout). Bytes from outside are validated once, by [`RowRef::new`]; after that
+//! [`RowRef::trusted`] only finds the layout of the schema version that the row was written under.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -30,6 +34,7 @@ impl<'a> RowRef<'a> {
                 bytes.len()
             )));
         }
+
         let row = RowRef::trusted(schema, bytes).map_err(|error| Error::invalid(error.message))?;
         row.validate()?;
         Ok(row)
@@ -176,7 +181,11 @@ impl<'a> RowRef<'a> {
 
     /// Reads a text, bytes or a vector.
     fn read_slice(&self, &slot: &Slot) -> Option<Scalar<'a>> {
-        let bytes = self.bytes_of(slot).filter(|_| !self.is_null_at(slot))?;
+        let bytes = self.bytes_of(slot)?;
+        if self.is_null_at(slot) {
+            return None;
+        }
+
         Some(match slot.kind {
             Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
             Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
@@ -187,11 +196,11 @@ impl<'a> RowRef<'a> {
     /// The bytes of column `i` if it is a text or bytes, and not null. They are not checked for UTF-8 again.
     #[inline]
     pub fn variable_bytes(&self, i: usize) -> Option<&'a [u8]> {
-        self.bytes_of(
-            self.schema
-                .slot(i)
-                .filter(|slot| matches!(slot.kind, Kind::Str | Kind::Bytes) && !self.is_null_at(*slot))?,
-        )
+        let slot = self.schema.slot(i)?;
+        if !matches!(slot.kind, Kind::Str | Kind::Bytes) || self.is_null_at(slot) {
+            return None;
+        }
+        self.bytes_of(slot)
     }
 
     /// The parts of the row that hold its primitive columns.
@@ -235,7 +244,7 @@ impl<'a> RowRef<'a> {
         self.bytes.get(HEADER_BYTES..self.layout.fixed_at).unwrap_or_default()
     }
 
-    /// The bitmap of marks, which follows the variable section.
+    /// The bitmap of missing flags, which follows the variable section.
     #[inline]
     pub(super) fn marks(&self) -> &'a [u8] {
         let variable = self.layout.variables().checked_sub(1).and_then(|last| self.end_of(last));
@@ -254,6 +263,7 @@ impl<'a> RowRef<'a> {
         Some(u32::from_le_bytes(*raw) as usize)
     }
 
+    /// Checks that the bytes are a row in its canonical form.
     fn validate(&self) -> Result<()> {
         let layout = self.layout;
         let variable = self
@@ -261,10 +271,12 @@ impl<'a> RowRef<'a> {
             .len()
             .checked_sub(layout.variable_at)
             .ok_or_else(|| malformed("it is shorter than its fixed part"))?;
-        let unused = layout.slots % 8;
-        if unused != 0 && self.nulls().last().is_some_and(|last| last >> unused != 0) {
+
+        let used_bits = layout.slots % 8;
+        if used_bits != 0 && self.nulls().last().is_some_and(|last| last >> used_bits != 0) {
             return Err(malformed("its null bitmap has bits beyond the last column"));
         }
+
         let mut start = 0;
         for index in 0..layout.variables() {
             let end = self.end_of(index).unwrap_or(usize::MAX);
@@ -273,11 +285,15 @@ impl<'a> RowRef<'a> {
             }
             start = end;
         }
+
+        // Any bytes after the variable section are the missing flags. They have no trailing zero byte, and no
+        // bit beyond the last column.
         if start != variable
             && (self.bytes.last() == Some(&0) || set_bits(self.marks()).any(|rank| rank >= layout.slots))
         {
             return Err(malformed("it has bytes that belong to no column"));
         }
+
         self.check_nulls()?;
         self.check_values()
     }
@@ -317,15 +333,21 @@ impl<'a> RowRef<'a> {
         if let Some(slot) = self.schema.bools().iter().find(|slot| fixed.get(slot.at()) > Some(&1)) {
             return Err(self.wrong(slot.rank(), "is a bool and neither 0 nor 1"));
         }
+
+        // If the whole variable section is ASCII, every text in it is valid UTF-8.
         if self.bytes.get(self.layout.variable_at..).is_some_and(<[u8]>::is_ascii) {
             return Ok(());
         }
+
         let wrong = self
             .schema
             .texts()
             .iter()
             .find(|slot| !self.is_null_at(**slot) && self.read_slice(slot).is_none());
-        wrong.map_or(Ok(()), |slot| Err(self.wrong(slot.rank(), "is a str and not UTF-8")))
+        match wrong {
+            Some(slot) => Err(self.wrong(slot.rank(), "is a str and not UTF-8")),
+            None => Ok(()),
+        }
     }
 
     #[cold]

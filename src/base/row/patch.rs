@@ -1,4 +1,8 @@
 //! Partial updates: new values for some columns of a stored row.
+//!
+//! A packed row cannot tell a column that is set to null from one that is left alone, so a [`Patch`] adds a
+//! bitmap of the assigned columns. A [`Patcher`] makes patches for a writer, and [`Patch::apply`] merges one
+//! into the stored row.
 
 use std::sync::Arc;
 
@@ -45,6 +49,7 @@ impl Patch {
                 Error::invalid("the update sets no column").hint("give at least one column beside the key")
             );
         }
+
         set_bits(&self.assigned).try_for_each(|rank| {
             let at = schema.at_slot(rank).ok_or_else(unknown)?;
             check_assignment(&schema.columns()[at], values.is_null(at))
@@ -58,10 +63,12 @@ impl Patch {
     pub fn apply(&self, row: RowRef<'_>) -> Result<Vec<u8>> {
         let schema = row.schema();
         let values = RowRef::trusted(schema, &self.values)?;
+
         let mut builder = Builder::new(schema);
         for at in 0..schema.data_columns() {
             builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
         }
+
         keep_missing(row, builder.finish()?, |at| row.lacks(at) && !self.assigns(schema, at))
     }
 
@@ -99,17 +106,17 @@ pub fn write_warnings<'a>(
 /// write.
 pub fn ignored_warning(column: &str) -> String {
     format!(
-        "the stored value of `{column}` was kept where a write was dated before a label's latest change, contradicted a label's \
-         times, was a put of false without a time, or changed a label that windows have counted; to change a `bool` label, \
-         state a later time for it, or send an update without one"
+        "the stored value of `{column}` was kept where a write was dated before a label's latest change, \
+         contradicted a label's times, was a put of false without a time, or changed a label that windows \
+         have counted; to change a `bool` label, state a later time for it, or send an update without one"
     )
 }
 
 /// The warning for a correction of a column that windows have counted.
 pub fn uncounted_warning(column: &str) -> String {
     format!(
-        "windows have counted the old values of `{column}`: a rebuild repairs the live windows, and a recompute the features \
-         of later rows"
+        "windows have counted the old values of `{column}`: a rebuild repairs the live windows, and a \
+         recompute the features of later rows"
     )
 }
 
@@ -129,8 +136,8 @@ impl Patcher {
         Ok(Patcher { whole: schema, partial: Arc::new(partial) })
     }
 
-    /// The map's schema with every column nullable: whatever packs whole rows packs partial ones by it, in
-    /// the same layout.
+    /// The map's schema with every column nullable. It has the same layout, so any code that packs whole rows
+    /// can pack partial ones with it.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.partial
     }
@@ -145,6 +152,7 @@ impl Patcher {
         let affinity = self.whole.affinity();
         let row = RowRef::trusted(schema, &values)?;
         let key = if affinity.is_some_and(|at| !row.is_null(at)) { with_affinity(key, row)? } else { key };
+
         let slots = columns.iter().filter(|at| Some(**at) != affinity).filter_map(|at| schema.slot(*at));
         let assigned = SlotSet::of(schema.columns().len(), slots.map(|slot| slot.rank())).into_bitmap();
         let patch = Patch { assigned, values, corrects: false };

@@ -1,4 +1,4 @@
-//! Properties of packed rows.
+//! Property tests of packed rows: values survive packing and JSON, and arbitrary bytes never cause a panic.
 
 use proptest::{collection::vec, prelude::*};
 

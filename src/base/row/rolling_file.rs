@@ -1,4 +1,8 @@
-//! The checked definition of rolling features: aggregates over the earlier events of a row's entity.
+//! The checked definition of rolling features, from the `[rolling]` table of a schema file.
+//!
+//! A rolling feature is an aggregate over the earlier events of a row's entity, such as the sum of a card's
+//! payments in the last hour. The grid stores it in a column of the row. A feature that is removed from the
+//! definition is *retired*: it is no longer computed, but its column stays.
 
 use std::fmt;
 

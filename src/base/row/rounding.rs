@@ -1,4 +1,6 @@
-//! The rule for integers that become floats, shared by all writers.
+//! The rule for integers that are written to float columns, shared by all writers: from 2^53 on, an integer
+//! is refused unless the column holds it exactly. It is probably an id, which rounding would silently
+//! corrupt.
 
 use std::fmt::Display;
 
@@ -20,6 +22,7 @@ pub fn rounds_integer(kind: Kind, written: impl Display, nearest: f64) -> bool {
     nearest.abs() >= MAX_QUANTITY as f64 && differs(kind, &written, nearest)
 }
 
+/// Whether `written` is an integer whose digits differ from those of the float that the column would store.
 #[cold]
 fn differs(kind: Kind, written: &dyn Display, nearest: f64) -> bool {
     let stored = match kind {
@@ -27,6 +30,7 @@ fn differs(kind: Kind, written: &dyn Display, nearest: f64) -> bool {
         Kind::F64 => nearest,
         _ => return false,
     };
+
     let text = written.to_string();
     let digits = text.trim_start_matches(['+', '-']).trim_start_matches('0');
     // An overflow has an error of its own.

@@ -1,4 +1,4 @@
-//! One value of a row.
+//! One value of a row, borrowed from its packed bytes, and its casts to numbers, which match those of numpy.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use super::Kind;
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-// After a tag of one byte, the compiler moves a value by overlapping loads, which stall on the stores before
-// them.
+// The tag takes a whole word for speed. With a tag of one byte, the compiler moves a value by overlapping
+// loads, which stall on the stores before them.
 #[repr(u64)]
 pub enum Scalar<'a> {
     /// No value.

@@ -1,4 +1,11 @@
-//! The named, typed columns of a feature map.
+//! The schema of a feature map: its named, typed columns, and where each lies in a packed row.
+//!
+//! A column has an *index*, its place in the list that users see, and a *slot*, its place in the packed row.
+//! A new column may get any index, but always gets a slot after the existing ones. So rows of older schema
+//! versions stay readable as they are (see [`layout`](super::layout)).
+//!
+//! Only the ids and the columns are serialized. All other fields are tables that are derived from them, to
+//! speed up the reading and checking of rows.
 
 use embergrid_types::{Error, Result, SchemaId, nearest, shown_name};
 use serde::{Deserialize, Serialize};
@@ -43,6 +50,7 @@ pub struct Schema {
     texts: Vec<Slot>,
 }
 
+/// The serialized form of a schema.
 #[derive(Serialize, Deserialize)]
 struct Parts {
     id: SchemaId,
@@ -54,12 +62,14 @@ struct Parts {
 impl Schema {
     /// A first schema of these columns. Without any, it is that of a set of keys.
     pub fn new(id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
-        columns.iter_mut().for_each(|column| column.since = id);
+        for column in &mut columns {
+            column.since = id;
+        }
         Schema::from_columns(id, columns.is_empty().then_some(id), columns)
     }
 
-    /// The same schema under another id, as a first one: what the catalog does with a schema read from a
-    /// file.
+    /// The same columns as a first schema with another id. The catalog does this with a schema that was read
+    /// from a file.
     pub fn with_id(self, id: SchemaId) -> Result<Self> {
         Schema::new(id, self.columns)
     }
@@ -72,6 +82,7 @@ impl Schema {
         if id <= self.id {
             return Err(Error::internal(format!("schema {id} cannot follow schema {}", self.id)));
         }
+
         for column in &mut columns {
             column.since = match self.named(&column.name) {
                 Some(old) => {
@@ -86,6 +97,7 @@ impl Schema {
                 }
             };
         }
+
         if let Some(lost) = self.columns.iter().find(|old| columns.iter().all(|new| new.name != old.name)) {
             return Err(Error::invalid(format!("the column `{}` is missing", lost.name))
                 .hint("a schema evolves by adding nullable columns; it cannot lose one"));
@@ -93,6 +105,8 @@ impl Schema {
         if columns.len() == self.columns.len() {
             return Err(Error::invalid("the schema adds no column"));
         }
+
+        // The old columns fill the places of old columns in their former order.
         for (column, old) in columns.iter_mut().filter(|column| column.since != id).zip(&self.columns) {
             column.clone_from(old);
         }
@@ -238,6 +252,7 @@ impl Schema {
         names.join(", ")
     }
 
+    /// Validates the columns, whose `since` is set, and derives all tables from them.
     pub(super) fn from_columns(
         id: SchemaId,
         keys_only: Option<SchemaId>,
@@ -260,11 +275,14 @@ impl Schema {
         if let Some(column) = columns.iter().find(|column| Some(column.since) <= keys_only) {
             return Err(Error::invalid(format!("the column `{}` belongs to no schema", column.name)));
         }
+
         let by_name = by_name(&columns)?;
+        // The sort is stable, so the columns of one schema version keep their order.
         let mut by_slot: Vec<u16> = (0..columns.len() as u16).collect();
         by_slot.sort_by_key(|at| columns[usize::from(*at)].since);
         let in_order = Slot::in_order(by_slot.iter().map(|at| &columns[usize::from(*at)]));
         let (slots, layouts) = lay_out(&columns, &by_slot, &in_order, keys_only);
+
         let set = |member: fn(&Column) -> bool| {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
@@ -279,6 +297,7 @@ impl Schema {
             std::iter::once([0, 0]).chain(in_order.iter().map(|(_, layout)| layout.ends())).collect();
         let [bools, texts] = [Kind::Bool, Kind::Str]
             .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
+
         let schema = Schema {
             id,
             columns,
@@ -295,6 +314,7 @@ impl Schema {
             bools,
             texts,
         };
+
         match schema.layout().variable_at {
             0..=MAX_ROW_BYTES => Ok(schema),
             bytes => Err(Error::invalid(format!(
@@ -305,7 +325,11 @@ impl Schema {
 }
 
 fn validate(column: &Column) -> Result<()> {
-    let name = column.name.strip_prefix(ORIGIN_PREFIX).filter(|_| column.is_derived).unwrap_or(&column.name);
+    // A provenance column is a feature's name behind a reserved prefix, so the rest of its name is checked.
+    let name = match column.name.strip_prefix(ORIGIN_PREFIX) {
+        Some(feature) if column.is_derived => feature,
+        _ => column.name.as_str(),
+    };
     let refuse = |why: String| Err(Error::invalid(format!("the column `{}` {why}", shown_name(name))));
     if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return Err(Error::invalid(format!(
@@ -313,22 +337,26 @@ fn validate(column: &Column) -> Result<()> {
             name.len()
         )));
     }
+
     let is_reserved = (name.starts_with("__") || name == "this")
         && !(column.is_derived
             && [ADMITTED, LABELS_ADMITTED, CREATED, CONTEXT, BACKFILL, CORRECTED, LABELS_SENT]
                 .contains(&name));
-    // Schema files refuse more characters. What was stored before they did is read all the same.
+    // Schema files refuse more characters than this check, which must still accept the schemas that were
+    // stored before they did.
     if name.trim() != name || name.contains(char::is_control) || is_reserved {
         return Err(Error::invalid(format!("`{}` cannot name a column", shown_name(name))).hint(
             "names have no control characters or outer spaces, do not start with `__` and are not `this`",
         ));
     }
+
     if column.is_score && !column.nullable {
         return refuse("is a score and must be nullable".into());
     }
     if column.is_affinity && (column.nullable || !matches!(column.kind, Kind::Str | Kind::I32 | Kind::I64)) {
         return refuse("cannot be the affinity: that takes a str, i32 or i64 which is not nullable".into());
     }
+
     let bounds = [column.min, column.max];
     if bounds.iter().flatten().any(|bound| !bound.is_finite()) {
         return refuse("has a bound that is not a finite number".into());
@@ -355,6 +383,7 @@ fn name_order(name: &str) -> (usize, &str) {
     (name.len(), name)
 }
 
+/// The indices of the columns in the order of their names. Refuses two columns of one name.
 fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     // At most MAX_COLUMNS, so an index fits u16.
     let mut order: Vec<u16> = (0..columns.len() as u16).collect();
@@ -379,6 +408,7 @@ fn lay_out(
     let mut by_column: Vec<(u16, Slot)> =
         order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
     by_column.sort_by_key(|(at, _)| *at);
+
     let mut layouts = Vec::from_iter(keys_only.map(|id| Layout::new(id, 0, 0, 0)));
     for (at, (_, layout)) in order.iter().zip(in_order) {
         let layout = Layout { schema: column(at).since, ..*layout };

@@ -1,4 +1,5 @@
-//! The checked definition of a map. Its syntax is `resource::map::MapSpec`.
+//! The definition of a map after it was parsed and checked. The syntax that users write is
+//! `resource::map::MapSpec`.
 
 use embergrid_types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 use schemars::JsonSchema;
@@ -81,7 +82,7 @@ impl MapFile {
     }
 }
 
-/// Refuses a name that reads as another one where it is shown.
+/// Refuses a name with control characters, which could make it look like another name where it is shown.
 pub fn check_letters(what: &str, name: &str) -> Result<()> {
     if !name.contains(is_deceptive) {
         return Ok(());

@@ -1,5 +1,7 @@
-//! JSON values without their nested contents. A whole [`Value`] may take a hundred times the memory of its
-//! text.
+//! Reads JSON values without their nested contents.
+//!
+//! A whole [`Value`] may take a hundred times the memory of its text. A column holds only a scalar or a flat
+//! vector, so anything deeper is skipped while it is parsed.
 
 use std::fmt;
 
@@ -73,6 +75,7 @@ impl<'de> Visitor<'de> for Depth {
         if self == Depth::Scalar {
             return IgnoredAny.visit_seq(array).map(|_| elements.into());
         }
+
         while let Some(Shallow(element)) = array.next_element()? {
             if elements.len() == MAX_VECTOR as usize {
                 return Err(de::Error::custom(format_args!("a vector has more than {MAX_VECTOR} elements")));

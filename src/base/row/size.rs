@@ -12,14 +12,17 @@ pub fn parse(text: &str) -> Option<u64> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
     let unit = unit_bits(&unit.trim_start_matches(' ').to_ascii_uppercase())?;
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if fraction.is_empty() {
         return None;
     }
+
     // Horner's method from the last digit. Rounding up at each step equals rounding up once at the end.
     let fraction = fraction.chars().rev().try_fold(0, |bits: u128, digit| {
         Some((bits + u128::from(digit.to_digit(10)?) * unit).div_ceil(10))
     })?;
+
     let bits = whole.parse::<u128>().ok()?.checked_mul(unit)?.checked_add(fraction)?;
     u64::try_from(bits.div_ceil(8)).ok()
 }
@@ -39,8 +42,12 @@ pub fn parse_max_memory(text: &str) -> Result<u64> {
 fn unit_bits(unit: &str) -> Option<u128> {
     let prefixed = (1..).zip(PREFIXES).find_map(|(power, prefix)| {
         let rest = unit.strip_prefix(prefix)?;
-        Some(rest.strip_prefix('I').map_or((1000_u128.pow(power), rest), |rest| (1024_u128.pow(power), rest)))
+        Some(match rest.strip_prefix('I') {
+            Some(rest) => (1024_u128.pow(power), rest),
+            None => (1000_u128.pow(power), rest),
+        })
     });
+
     match prefixed.unwrap_or((1, unit)) {
         (scale, "" | "B") => Some(8 * scale),
         (scale, "BIT" | "BITS") => Some(scale),

@@ -1,4 +1,5 @@
-//! Cells of text files.
+//! Sets the columns of a row from the cells of a text file, such as CSV. A cell has no type of its own, so it
+//! is parsed by the type of its column.
 
 use embergrid_types::{Error, Result};
 use serde_json::Value;
@@ -14,6 +15,7 @@ pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     if cell.is_empty() {
         return builder.set(i, Scalar::Null);
     }
+
     match column.kind {
         Kind::Str => builder.set(i, Scalar::Str(cell)),
         Kind::Bytes => builder.set(i, Scalar::Bytes(&json::base64(column, cell.trim())?)),
@@ -43,6 +45,7 @@ pub fn set_elements<'a>(
     cells: impl IntoIterator<Item = &'a str>,
 ) -> Result<()> {
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
+
     let mut bytes = Vec::new();
     let mut empty = None;
     for (at, cell) in cells.into_iter().map(str::trim).enumerate() {
@@ -50,16 +53,19 @@ pub fn set_elements<'a>(
             empty.get_or_insert(at);
             continue;
         }
+
         let refuse = |what: &str| {
             Err(Error::invalid(format!("the column `{}_{at}` {what}: {}", column.name, Scalar::Str(cell))))
         };
         let Ok(number) = cell.parse::<f64>() else { return refuse("is not a number") };
         check_rounding(format_args!("{}_{at}", column.name), column.kind, cell, number)?;
-        let Some(number) = narrow(number).filter(|_| !is_beyond(number, cell)) else {
-            return refuse("does not fit a 32-bit float");
+        let number = match narrow(number) {
+            Some(narrowed) if !is_beyond(number, cell) => narrowed,
+            _ => return refuse("does not fit a 32-bit float"),
         };
         bytes.extend_from_slice(&number.to_le_bytes());
     }
+
     match empty {
         Some(_) if bytes.is_empty() => builder.set(i, Scalar::Null),
         Some(at) => Err(Error::invalid(format!("the column `{}_{at}` is empty", column.name))
@@ -68,6 +74,7 @@ pub fn set_elements<'a>(
     }
 }
 
+/// Parses a cell for a column of bools, numbers or timestamps. The builder converts the result further.
 fn simple(kind: Kind, cell: &str) -> Option<Scalar<'_>> {
     match kind {
         Kind::Bool => match cell {

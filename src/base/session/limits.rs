@@ -1,11 +1,11 @@
-//! Limits and timeouts of a session.
+//! Limits and timeouts of a client's session. The session has one *link*, or connection, to each node.
 
 use embergrid_types::Backoff;
 
 /// Limits and timeouts of a session.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Request numbers that may be unanswered, over all links.
+    /// The most request numbers that may be unanswered, over all links.
     pub max_outstanding: u32,
     /// The target size of a frame, in bytes: only a single operation may exceed it.
     pub frame_bytes: usize,

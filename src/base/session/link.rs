@@ -1,4 +1,5 @@
-//! The state of the connection to one node.
+//! A link: the state that a client's session keeps for one node. It outlasts the streams to that node, which
+//! break and are opened again.
 
 use std::collections::VecDeque;
 
@@ -18,6 +19,7 @@ pub(super) struct Link {
     pub(super) is_open: bool,
     /// The send queue: tags of operations.
     pub(super) queue: VecDeque<u32>,
+    /// Holds writes back while the node is busy, so that they leave in larger frames.
     pub(super) window: Window,
     /// When the last reply arrived.
     pub(super) last_reply_us: u64,

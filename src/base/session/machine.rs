@@ -1,4 +1,9 @@
-//! The session and its pending operations.
+//! The state of a client's session, and the path of an operation from its submission into a frame.
+//!
+//! An operation stays in a slab until it is answered. Its index there is its *tag*, which the reply repeats.
+//! Meanwhile it is in one of three [states](State): queued for a *link* (the connection to one node), sent on
+//! that link, or delayed before a retry. A write also gets a request number, by which the grid recognises its
+//! retries. Replies, timers and broken streams are handled in the sibling modules.
 
 use std::collections::VecDeque;
 
@@ -121,12 +126,15 @@ impl<O: Operation> Session<O> {
                 "the operation has {bytes} bytes, more than the {max} of a frame"
             )));
         }
+
         let link = self.route(op.key());
+        // Only writes are held back for a busy node: a read lets the next frame leave at once.
         if !op.is_write()
             && let Some(link) = link.and_then(|link| self.links.get_mut(link.0))
         {
             link.window.open();
         }
+
         self.submitted += 1;
         // Fewer than 2^32 operations fit in memory.
         let tag = self.pending.insert(Pending {
@@ -151,6 +159,7 @@ impl<O: Operation> Session<O> {
     /// to send.
     pub fn frame(&mut self, link: LinkId, now_us: u64, mut put: impl FnMut(&O, u32, u64)) -> Option<u64> {
         let Link { queue, window, .. } = self.links.get_mut(link.0).filter(|link| link.is_open)?;
+
         let mut count = 0;
         let mut bytes = 0;
         while let Some((tag, pending)) =
@@ -160,6 +169,9 @@ impl<O: Operation> Session<O> {
             if count > 0 && bytes + size > self.limits.frame_bytes {
                 break;
             }
+
+            // A write is numbered when it is first sent. If too many numbers are unanswered, the frame ends
+            // here.
             let is_renumbered = Mutant::Renumbers.is_on() && pending.retries > 0;
             if (pending.number == 0 || is_renumbered) && pending.op.is_write() {
                 match self.numbers.allocate(self.limits.max_outstanding) {
@@ -167,30 +179,35 @@ impl<O: Operation> Session<O> {
                     None => break,
                 }
             }
+
             debug_assert!(pending.state == State::Queued, "an operation is in flight on two links");
             debug_assert!(pending.caller.is_some(), "an operation is sent after its caller has given up");
             debug_assert!(
                 pending.number == 0 || pending.number >= self.numbers.acknowledged_below(),
                 "a write is sent after its number was settled"
             );
-            (pending.state, pending.sent_us) = (State::Sent(link), now_us);
+
+            pending.state = State::Sent(link);
+            pending.sent_us = now_us;
             pending.attempts += 1;
             bytes += size;
             put(&pending.op, tag, pending.number);
             queue.pop_front();
             count += 1;
         }
+
         if count == 0 {
             return None;
         }
+
         // The remainder of a full frame is not held back.
         window.note_frame(if queue.is_empty() { count } else { 0 }, now_us);
         Some(self.numbers.acknowledged_below())
     }
 
-    /// Until when the queued writes of a link should wait for more, because its node is busy with the
-    /// previous frame. A reply or a further operation may end the wait earlier, and a new read always does.
-    /// `None` if they should not wait.
+    /// The time until which the queued writes of a link should wait for more, because its node is busy with
+    /// the previous frame. A reply or a further operation may end the wait earlier, and a new read always
+    /// does. `None` if they should not wait.
     pub fn held_until_us(&self, link: LinkId) -> Option<u64> {
         let link = self.links.get(link.0).filter(|link| !link.queue.is_empty())?;
         link.window.held_until_us(link.queue.len())

@@ -1,4 +1,7 @@
 //! The sliding window of request numbers.
+//!
+//! The grid keeps the answer to each numbered write, so that a retry finds it. The session reports a
+//! *watermark* below which it needs no answer any more, and limits how far its numbers may run ahead of that.
 
 use std::collections::VecDeque;
 
@@ -32,6 +35,7 @@ impl RequestNumbers {
         if let Some(answered) = at.and_then(|at| self.answered.get_mut(at)) {
             *answered = true;
         }
+
         while self.answered.front() == Some(&true) {
             self.answered.pop_front();
             self.low += 1;

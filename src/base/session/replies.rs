@@ -1,4 +1,7 @@
-//! Replies, and the retries that follow them.
+//! Handles the replies that a client's session gets, and schedules retries.
+//!
+//! A reply names its operation by a *tag*. A refusal such as `overloaded` or `not_primary` is not final: the
+//! operation is sent again after a backoff, under the same request number, as long as its deadline allows.
 
 use embergrid_types::{Class, Error, ErrorDetail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -22,16 +25,19 @@ impl<O: Operation> Session<O> {
     ) {
         let Some(Link { last_reply_us, window, .. }) = self.links.get_mut(link.0) else { return };
         *last_reply_us = now_us;
+
         let Some(pending) = self.pending.get(tag as usize) else { return };
         if pending.state != State::Sent(link) {
             return;
         }
+
         window.note_reply(pending.sent_us);
-        // Reads and refusals need no replica and no disk, nor does a retry that finds its answer (Karn's
-        // algorithm).
+        // Only writes that succeed at their first attempt are samples of latency. Reads and refusals need no
+        // replica and no disk, nor does a retry that finds its stored answer (compare Karn's algorithm).
         if answer.is_ok() && pending.op.is_write() && pending.attempts == 1 {
             window.note_latency(now_us.saturating_sub(pending.sent_us), now_us);
         }
+
         match answer {
             Err(refusal) if pending.caller.is_some() && !refusal.is_final() => {
                 self.retry(link, tag, refusal, now_us, answers);
@@ -50,14 +56,17 @@ impl<O: Operation> Session<O> {
         let route = self.pending.get(tag as usize).and_then(|pending| self.route(pending.op.key()));
         let Some(pending) = self.pending.get_mut(tag as usize) else { return };
         pending.is_in_doubt |= refusal.class == Class::Unavailable;
+
         let is_misrouted = matches!(refusal.class, Class::NotPrimary | Class::Unavailable);
         if is_misrouted && route != Some(link) {
             return self.enqueue(&[tag]);
         }
+
         let backoff = if is_misrouted { &self.limits.misrouted_retry } else { &self.limits.retry };
         let random = xxh3_64_with_seed(&pending.order.to_le_bytes(), self.seed ^ u64::from(pending.retries));
         let delay_us = backoff.delay_after(pending.retries, random).as_micros() as u64;
         let until_us = now_us + delay_us;
+
         // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs
         // time for its reply.
         let reply_us = if is_misrouted { 0 } else { delay_us };
@@ -72,6 +81,7 @@ impl<O: Operation> Session<O> {
             }
             return;
         }
+
         if Mutant::SettlesRefused.is_on() && pending.number != 0 {
             self.numbers.settle(pending.number);
         }

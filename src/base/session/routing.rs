@@ -1,4 +1,5 @@
-//! Routing: which link an operation is sent over, and the send queues.
+//! Routing in a client's session: which *link* (the connection to one node) an operation is sent over, and
+//! the send queues, which hold the *tags* that identify operations.
 
 use std::collections::VecDeque;
 
@@ -17,6 +18,7 @@ impl<O: Operation> Session<O> {
             // With one link the key need not be hashed.
             return self.links.iter().next().filter(|(_, link)| link.is_open).map(|(at, _)| LinkId(at));
         }
+
         let partition = self.partition(key);
         let Some((id, primary)) = self.primary(partition).and_then(|id| Some((id, self.links.get(id.0)?)))
         else {
@@ -78,6 +80,7 @@ impl<O: Operation> Session<O> {
         if tags.is_empty() {
             return;
         }
+
         for tag in tags {
             let Some(pending) = self.pending.get_mut(*tag as usize) else { continue };
             if matches!(pending.state, State::Delayed { .. }) {
@@ -88,6 +91,7 @@ impl<O: Operation> Session<O> {
             let link = self.route(pending.op.key());
             self.queue(link).push_back(*tag);
         }
+
         let pending = &self.pending;
         let rank = |tag: &u32| pending.get(*tag as usize).map(Pending::rank);
         for queue in self.links.iter_mut().map(|(_, link)| &mut link.queue).chain([&mut self.unrouted]) {
@@ -101,7 +105,7 @@ impl<O: Operation> Session<O> {
         queues.flat_map(|queue| queue.drain(..)).collect()
     }
 
-    /// Removes operations from the send queues that are no longer pending.
+    /// Removes the tags of operations that have ended from the send queues.
     pub(super) fn purge_queues(&mut self) {
         let pending = &self.pending;
         for queue in self.links.iter_mut().map(|(_, link)| &mut link.queue).chain([&mut self.unrouted]) {
@@ -111,6 +115,7 @@ impl<O: Operation> Session<O> {
 }
 
 impl<O> Pending<O> {
+    /// The sort key in a send queue. Operations without a request number come last.
     fn rank(&self) -> (u64, u64) {
         let number = if self.number == 0 { u64::MAX } else { self.number };
         (number, self.order)

@@ -1,4 +1,8 @@
-//! Streams: their handshake, and what happens to operations when one ends.
+//! The opening and closing of a session's streams, of which there is at most one to each node.
+//!
+//! A stream begins with a [`Hello`], which asks to resume the session, and the node's [`Welcome`]. If the
+//! welcome grants another identity, the grid has lost the session, and with it the answers that make retries
+//! safe. When a stream ends, the operations that were in flight on it are queued again.
 
 use std::fmt;
 
@@ -84,12 +88,14 @@ impl<O: Operation> Session<O> {
         if found.is_some_and(|link| self.is_open(link)) && self.identity == Some(welcome.identity) {
             return None;
         }
+
         if self.identity != Some(welcome.identity) {
             if self.identity != welcome.asked {
                 return None;
             }
             self.restart(welcome.identity, answers);
         }
+
         if welcome.max_outstanding > 0 {
             self.limits.max_outstanding = self.limits.max_outstanding.min(welcome.max_outstanding);
         }
@@ -98,6 +104,7 @@ impl<O: Operation> Session<O> {
             self.limits.max_frame_bytes = max;
             self.limits.frame_bytes = self.limits.frame_bytes.min(max / 2);
         }
+
         Some(self.open(welcome.node, now_us))
     }
 
@@ -109,6 +116,7 @@ impl<O: Operation> Session<O> {
             link.grace_until_us = None;
             link.last_reply_us = now_us;
         }
+
         let unrouted: Vec<u32> = self.unrouted.drain(..).collect();
         self.enqueue(&unrouted);
         id
@@ -130,12 +138,15 @@ impl<O: Operation> Session<O> {
             }
         }
         self.purge_queues();
+
         let open: Vec<LinkId> =
             self.links.iter().filter(|(_, link)| link.is_open).map(|(at, _)| LinkId(at)).collect();
         for link in open {
             self.abandoned.push(link);
             self.close(link, None);
         }
+
+        // The nodes and the topology of another cluster mean nothing here.
         if self.identity.is_some_and(|before| before.cluster != identity.cluster) {
             let queued = self.drain_queues();
             self.links.clear();
@@ -143,6 +154,7 @@ impl<O: Operation> Session<O> {
             self.primaries.clear();
             self.unrouted.extend(queued);
         }
+
         self.numbers = RequestNumbers::new();
         self.identity = Some(identity);
     }
@@ -175,6 +187,7 @@ impl<O: Operation> Session<O> {
         !self.links.iter().any(|(_, link)| link.is_open)
     }
 
+    /// Closes a link, and routes its queued and unanswered operations again.
     fn close(&mut self, id: LinkId, grace_until_us: Option<u64>) {
         let Some(link) = self.links.get_mut(id.0) else { return };
         link.is_open = false;
@@ -183,6 +196,9 @@ impl<O: Operation> Session<O> {
         link.superseded_since_us = None;
         let mut unsent: Vec<u32> = link.queue.drain(..).collect();
         let node = link.node;
+
+        // An operation whose caller has given up is not sent again. Any other one that was in flight may have
+        // been executed.
         for tag in self.tags(|pending| pending.caller.is_none() && pending.state == State::Sent(id)) {
             self.remove(tag);
         }
@@ -191,6 +207,7 @@ impl<O: Operation> Session<O> {
             pending.is_in_doubt = true;
             unsent.push(tag as u32);
         }
+
         if !self.is_listed(node) {
             self.links.remove(id.0);
         }

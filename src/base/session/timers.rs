@@ -1,4 +1,5 @@
-//! Deadlines, retries that are due, and nodes that are silent.
+//! The timers of a client's session: deadlines of operations, retries that are due, and former primaries that
+//! have fallen silent. The session has no clock, so its owner calls [`Session::handle_tick`].
 
 use embergrid_types::{Class, Error};
 
@@ -16,6 +17,7 @@ impl<O: Operation> Session<O> {
         if self.pending.is_empty() {
             return;
         }
+
         // Waiting does not make an access token valid again.
         let is_refused = |outage: &Error| outage.class == Class::Unauthenticated;
         let is_locked_out = self.last_outage.as_ref().is_some_and(is_refused) && self.is_disconnected();
@@ -27,6 +29,7 @@ impl<O: Operation> Session<O> {
         if !late.is_empty() {
             self.purge_queues();
         }
+
         self.disconnect_silent(now_us);
         if self.delayed > 0 {
             let due = self.tags(
@@ -45,18 +48,20 @@ impl<O: Operation> Session<O> {
                 is_over = true;
             }
         }
+
         if is_over {
             let unrouted: Vec<u32> = self.unrouted.drain(..).collect();
             self.enqueue(&unrouted);
         }
     }
 
-    /// Answers a caller whose deadline is over. An operation in flight stays pending: its reply settles the
+    /// Answers a caller whose deadline is over. An operation in flight is kept, because its reply settles the
     /// request number.
     fn time_out<A>(&mut self, tag: u32, answers: &mut Answers<A>) {
         let has_route =
             self.pending.get(tag as usize).is_some_and(|pending| self.route(pending.op.key()).is_some());
         let Some(pending) = self.pending.get_mut(tag as usize) else { return };
+
         let is_sent = matches!(pending.state, State::Sent(_));
         let error = match pending.refusal.take() {
             _ if is_sent && pending.op.is_write() => unanswered_write(),
@@ -70,6 +75,7 @@ impl<O: Operation> Session<O> {
             }
         };
         let error = pending.failure(error);
+
         let caller = if is_sent { pending.caller.take() } else { self.remove(tag) };
         if let Some(caller) = caller {
             answers.push((caller, Err(error)));
@@ -85,6 +91,7 @@ impl<O: Operation> Session<O> {
             since_us.is_some_and(|since_us| since_us + timeout_us <= now_us)
         });
         let silent: Vec<LinkId> = silent.map(|(at, _)| LinkId(at)).collect();
+
         for id in silent {
             if self.superseded().any(|link| link == id) {
                 self.abandoned.push(id);

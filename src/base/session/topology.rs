@@ -1,4 +1,5 @@
-//! The cluster's topology: its nodes, and the primary of each partition.
+//! The cluster's topology as a client knows it: its nodes, and the primary of each partition. Nodes send it
+//! to the session, which routes its waiting operations again whenever it changes.
 
 use embergrid_types::{NodeId, PlacementVersion};
 
@@ -61,11 +62,13 @@ impl<O: Operation> Session<O> {
         if !is_ours || !is_newer || topology.primaries.is_empty() {
             return false;
         }
+
         let is_changed = self.topology.as_ref().is_none_or(|before| !before.is_same(&topology));
         let links: Vec<LinkId> = topology.nodes.iter().map(|node| self.link_to(node.id)).collect();
         let link = |node: &Option<u16>| node.and_then(|node| links.get(usize::from(node)).copied());
         self.primaries = topology.primaries.iter().map(link).collect();
         self.topology = Some(topology);
+
         if is_changed {
             self.reroute();
             self.mark_superseded(now_us);
@@ -77,12 +80,14 @@ impl<O: Operation> Session<O> {
     /// left.
     fn reroute(&mut self) {
         let mut tags = self.drain_queues();
+
         let is_gone = |link: &Link| !link.is_open && !self.is_listed(link.node);
         let gone: Vec<usize> =
             self.links.iter().filter(|(_, link)| is_gone(link)).map(|(at, _)| at).collect();
         for at in gone {
             self.links.remove(at);
         }
+
         let misrouted =
             self.tags(|pending| matches!(pending.state, State::Delayed { is_misrouted: true, .. }));
         for tag in &misrouted {
@@ -90,6 +95,7 @@ impl<O: Operation> Session<O> {
                 pending.retries = 0;
             }
         }
+
         tags.extend(misrouted);
         self.enqueue(&tags);
     }

@@ -42,25 +42,27 @@ impl Window {
         Window { sent_us: 0, awaited: 0, fastest_us: [u64::MAX; 2], period_end_us: 0, smoothed_us: 0 }
     }
 
-    /// A frame with so many operations was sent.
+    /// Records that a frame with this number of operations was sent.
     pub(super) fn note_frame(&mut self, operations: usize, now_us: u64) {
-        (self.sent_us, self.awaited) = (now_us, if operations < SMALL_FRAME { 0 } else { operations });
+        self.sent_us = now_us;
+        self.awaited = if operations < SMALL_FRAME { 0 } else { operations };
     }
 
-    /// An operation that was sent at `sent_us` has its reply.
+    /// Records the reply to an operation that was sent at `sent_us`.
     pub(super) fn note_reply(&mut self, sent_us: u64) {
         if sent_us == self.sent_us {
             self.awaited = self.awaited.saturating_sub(1);
         }
     }
 
-    /// A write has succeeded after so long.
+    /// Records the latency of a write that has succeeded.
     pub(super) fn note_latency(&mut self, latency_us: u64, now_us: u64) {
         let [previous_us, current_us] = &mut self.fastest_us;
         if now_us >= self.period_end_us {
             *previous_us = std::mem::replace(current_us, u64::MAX);
             self.period_end_us = now_us + PERIOD_US;
         }
+
         *current_us = latency_us.min(*current_us);
         self.smoothed_us = self.smoothed_us - self.smoothed_us / 8 + latency_us / 8;
     }
@@ -70,7 +72,7 @@ impl Window {
         self.awaited = 0;
     }
 
-    /// Until when so many queued operations wait, unless replies come first. None if they need not.
+    /// The time until which `queued` operations wait, unless replies come first. None if they need not wait.
     pub(super) fn held_until_us(&self, queued: usize) -> Option<u64> {
         let [previous_us, current_us] = self.fastest_us;
         let is_busy = self.smoothed_us > previous_us.min(current_us).saturating_mul(BUSY_FACTOR);

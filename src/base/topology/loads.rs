@@ -1,4 +1,5 @@
-//! Chooses the nodes for new replicas.
+//! Chooses the nodes for new replicas, greedily: the caller counts the existing replicas in [`Loads`], asks
+//! for the least loaded node, and counts that choice before it asks again.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Balanced assignment of items to nodes, where each item allows only some nodes.
+//! Balanced assignment of items to nodes, where each item allows only some nodes. For example, the items are
+//! partitions that need a primary, and their choices are the nodes of their in-sync replicas.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,8 +25,12 @@ pub(super) fn share_rest(
 ) {
     for (given, nodes) in given.iter_mut().zip(choices).filter(|(given, _)| given.is_none()) {
         *given = nodes.iter().copied().min_by_key(|node| (load(loads, *node), *node));
-        given.iter().for_each(|node| *loads.entry(*node).or_default() += 1);
+        if let Some(node) = *given {
+            *loads.entry(node).or_default() += 1;
+        }
     }
+
+    // Moving the items of a path changes only the loads at its two ends.
     while let Some((from, chain)) = heaviest_first(loads).into_iter().find_map(|from| {
         let chain = chain(loads, choices, given, from);
         chain.map(|chain| (from, chain))
@@ -58,7 +63,8 @@ fn chain(
     given: &[Option<NodeId>],
     from: NodeId,
 ) -> Option<Vec<(usize, NodeId)>> {
-    // By node: the item that would move there.
+    // This is a breadth-first search. For each node that it has reached, it keeps the item that would move
+    // there.
     let mut reached: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut queue = VecDeque::from([from]);
     while let Some(at) = queue.pop_front() {
@@ -77,6 +83,7 @@ fn chain(
     None
 }
 
+/// Traces the path that the search has found back from `end` to `from`.
 fn traced(
     reached: &BTreeMap<NodeId, usize>,
     given: &[Option<NodeId>],

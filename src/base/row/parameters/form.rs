@@ -1,4 +1,6 @@
-//! The serialized forms of a parameter: plain JSON for clients, and a tagged form between nodes.
+//! The serialized forms of a [`Parameter`], the value of a placeholder in SQL: plain JSON for clients, and a
+//! tagged form between nodes. In JSON, a type that JSON lacks is an object with one member, such as
+//! `{"interval_ms": 5}`.
 
 use std::{borrow::Cow, fmt};
 
@@ -37,6 +39,7 @@ impl Serialize for Parameter {
         if !serializer.is_human_readable() {
             return Tagged::serialize(self, serializer);
         }
+
         let typed = |serializer: S, name: &str, value: Scalar<'_>| serializer.collect_map([(name, value)]);
         match self {
             Parameter::Null | Parameter::NullOf(_) => serializer.serialize_none(),
@@ -65,7 +68,9 @@ impl<'de> Deserialize<'de> for Parameter {
     }
 }
 
+/// Reads the JSON form of a parameter.
 struct Json {
+    /// Whether the value is an element of a list, and so must not be a list itself.
     is_element: bool,
 }
 
@@ -112,6 +117,7 @@ impl<'de> Visitor<'de> for Json {
         if self.is_element {
             return Err(de::Error::custom("a list holds single values, not lists or vectors"));
         }
+
         let mut values = Vec::new();
         while let Some(value) = elements.next_element_seed(Json { is_element: true })? {
             if values.len() == MAX_PARAMETER_VALUES {
@@ -139,6 +145,7 @@ impl<'de> Visitor<'de> for Json {
             ),
             _ => (None, TYPED),
         };
+
         let value = value.ok_or_else(|| de::Error::custom(format!("a parameter is not {expected}")))?;
         match fields.next_key::<de::IgnoredAny>()? {
             None => Ok(value),
@@ -157,7 +164,8 @@ impl JsonSchema for Parameter {
             "type": ["null", "boolean", "number", "string", "array", "object"],
             "items": { "type": ["null", "boolean", "number", "string", "object"] },
             "description": "An array is the list of `IN (:name)`, or a vector. What JSON lacks is an object: \
-                `{\"timestamp\": \"2024-01-31T12:00:00Z\"}`, `{\"interval_ms\": 60000}`, `{\"bytes\": BASE64}` or `{\"float\": \"Infinity\"}`.",
+                `{\"timestamp\": \"2024-01-31T12:00:00Z\"}`, `{\"interval_ms\": 60000}`, \
+                `{\"bytes\": BASE64}` or `{\"float\": \"Infinity\"}`.",
         })
     }
 }

@@ -122,17 +122,20 @@ impl Parameters {
         let bytes = self.content_bytes();
         if values > MAX_PARAMETER_VALUES || bytes > MAX_PARAMETER_BYTES {
             return Err(Error::invalid(format!(
-                "the parameters have {values} values and {bytes} bytes, but the limits are {MAX_PARAMETER_VALUES} and {MAX_PARAMETER_BYTES}"
+                "the parameters have {values} values and {bytes} bytes, but the limits are \
+                 {MAX_PARAMETER_VALUES} and {MAX_PARAMETER_BYTES}"
             ))
             .hint("divide a long list among several requests"));
         }
-        self.iter().try_for_each(|(name, value)| {
+
+        for (name, value) in self.iter() {
             if name.is_empty() || name.starts_with(':') || name.len() > 2 * MAX_NAME_BYTES {
                 return Err(Error::invalid(format!("`{}` cannot name a parameter", shown_name(name)))
                     .hint("the parameter of the placeholder `:min` is named `min`"));
             }
-            value.check().map_err(|error| error.within(format_args!("parameter `{}`", shown_name(name))))
-        })
+            value.check().map_err(|error| error.within(format_args!("parameter `{}`", shown_name(name))))?;
+        }
+        Ok(())
     }
 
     fn values(&self) -> usize {

@@ -1,4 +1,5 @@
-//! A field's value.
+//! The serde serializer for one field of a struct that is packed as a row. It sets the field's column from a
+//! scalar, or from a sequence if the column holds a vector or bytes. Other nested values are refused.
 
 use embergrid_types::{Error, Timestamp};
 use serde::ser::{self, Impossible, Serialize, SerializeSeq, SerializeTuple, SerializeTupleStruct};
@@ -117,6 +118,8 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Done {
+        // A `Timestamp` is known to be in milliseconds, so it skips the guess at the unit that a bare number
+        // gets.
         let is_time = name == "embergrid::Timestamp"
             && self.column().is_some_and(|column| column.kind == Kind::Timestamp);
         match is_time.then(|| Leaf::of(value)).transpose()? {
@@ -169,6 +172,7 @@ impl Elements<'_, '_> {
     fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         let Some(column) = self.cell.column() else { return Err(no_scalar(&self.cell)) };
         let at = self.bytes.len() / 4;
+
         let element = match (column.kind, Leaf::of(value)?) {
             (Kind::Bytes, Leaf::Integer(byte @ 0..=255)) => {
                 self.bytes.push(byte as u8);
@@ -186,6 +190,7 @@ impl Elements<'_, '_> {
             }),
             _ => return Err(no_scalar(&self.cell)),
         };
+
         self.bytes.extend_from_slice(&element.map_err(Refusal)?.to_le_bytes());
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The innermost values: a map's key, a vector's element.
+//! A serde serializer that captures one text or number. Packing a row uses it for the values that are not
+//! columns themselves, such as the keys of a map and the elements of a vector.
 
 use embergrid_types::Error;
 use serde::ser::{self, Impossible, Serialize};
@@ -20,6 +21,7 @@ impl Leaf {
     }
 }
 
+/// The serializer behind [`Leaf::of`].
 struct Plain;
 
 fn no_leaf(_: &Plain) -> Refusal {

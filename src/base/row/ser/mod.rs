@@ -1,4 +1,5 @@
-//! Rows from structs.
+//! A serde serializer that packs the caller's struct or map as a row. [`Fields`] matches its fields to
+//! columns by name, and [`Cell`] sets the value of each.
 
 /// Refuses the listed methods of a serializer with one message.
 macro_rules! refuse {
@@ -68,6 +69,7 @@ impl Fields<'_, '_> {
             Some(column) if column.name == name => self.next,
             _ => schema.require(name).map_err(Refusal)?,
         };
+
         self.next = column + 1;
         value.serialize(Cell { builder: self.builder, column })
     }

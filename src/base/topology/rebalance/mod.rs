@@ -62,14 +62,17 @@ pub fn rebalance(
     if nodes.is_empty() {
         return Vec::new();
     }
+
     let targets = Targets::of(nodes, crowded, zones, wanted, held).assigned;
     let primaries = primaries(nodes, held, &targets);
+
     let partitions = (0..).map(PartitionId).zip(held).zip(targets.iter().zip(primaries));
     let moves = partitions.filter_map(|((partition, held), (target, primary))| {
         let held = held.as_ref()?;
         Some((partition, next(held, nodes, wanted, target, primary?)?))
     });
     let mut moves: Vec<_> = moves.collect();
+
     cold_sort_by_key(&mut moves, |(partition, to)| {
         let held = held[usize::from(partition.0)].as_ref();
         (rank(*to, held.is_some_and(|held| !nodes.contains(&held.primary))), *partition)
@@ -98,15 +101,20 @@ fn next(
     if held.successor.is_some() || !held.learners.is_empty() {
         return None;
     }
+
     let has_surplus = held.in_sync.len() > wanted;
     let is_surplus = |node: &&NodeId| !target.contains(node) && **node != held.primary;
     let step = if has_surplus || Mutant::DropsBeforeCopy.is_on() && held.in_sync.len() > 1 {
         held.in_sync.iter().find(is_surplus).map(|node| Move::Drop(*node))
     } else {
         let missing = target.iter().find(|node| !held.in_sync.contains(node));
-        missing.filter(|_| held.in_sync.len() == wanted).map(|node| Move::Add(*node))
+        match missing {
+            Some(node) if held.in_sync.len() == wanted => Some(Move::Add(*node)),
+            _ => None,
+        }
     };
     let hand_over = (primary != held.primary).then_some(Move::HandOver(primary));
+
     // Targets depend on the primaries, so a hand-over for the sake of a target comes last: it might only lead
     // to the next one.
     let is_step_first = nodes.contains(&held.primary) && (has_surplus || !target.contains(&held.primary));
@@ -125,6 +133,8 @@ fn primaries(
         .zip(targets)
         .map(|(held, target)| held.as_ref().map_or(Vec::new(), |held| heirs(held, target)))
         .collect();
+
+    // A primary that is a candidate keeps its role, unless moving it evens the loads out.
     let mut given: Vec<Option<NodeId>> = held
         .iter()
         .zip(&choices)
@@ -135,6 +145,7 @@ fn primaries(
     for node in given.iter().flatten() {
         *loads.entry(*node).or_default() += 1;
     }
+
     share_rest(&mut loads, &choices, &mut given);
     given
 }

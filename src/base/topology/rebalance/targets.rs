@@ -1,4 +1,8 @@
-//! Chooses the nodes on which the replicas of each partition should end up.
+//! Chooses the nodes on which the replicas of each partition should end up, the first step of rebalancing.
+//!
+//! Moving a replica means copying it, so the targets start from the present placement. Four passes then
+//! change it: drop surplus replicas, add missing ones, spread each partition over zones (groups of nodes that
+//! may fail together), and even out the *loads*, the numbers of replicas on the nodes.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -39,6 +43,7 @@ impl<'a> Targets<'a> {
         let loads = nodes.iter().map(|node| (*node, 0)).collect();
         let assigned = vec![Vec::new(); held.len()];
         let mut targets = Targets { nodes, crowded, zones, held, assigned, loads, pairs: BTreeMap::new() };
+
         targets.keep();
         targets.trim(wanted);
         targets.fill(wanted.min(nodes.len()));
@@ -63,6 +68,7 @@ impl<'a> Targets<'a> {
     fn trim(&mut self, wanted: usize) {
         let held = self.assigned.iter().map(|assigned| assigned.len().min(wanted)).sum::<usize>();
         let share = held.div_ceil(self.nodes.len());
+
         let mut trimmed = Vec::new();
         for partition in 0..self.assigned.len() {
             while self.assigned[partition].len() > wanted
@@ -72,22 +78,27 @@ impl<'a> Targets<'a> {
                 trimmed.push((partition, node));
             }
         }
+
         self.exchange(trimmed);
     }
 
     /// Drops a different replica of a trimmed partition where that is more even. This needs no copying.
     fn exchange(&mut self, mut trimmed: Vec<(usize, NodeId)>) {
         trimmed.dedup_by_key(|(partition, _)| *partition);
+        // `share_rest` evens out the drops: a node counts as more loaded the fewer replicas it has left.
         let most = self.loads.values().copied().max().unwrap_or_default();
         let mut spare = self.loads.iter().map(|(node, load)| (*node, most - load)).collect();
+
         let choices = |(partition, node): &(usize, NodeId)| {
             let all: Vec<NodeId> = self.assigned[*partition].iter().copied().chain([*node]).collect();
             let neighbours = |of: &NodeId| self.zones.neighbours(*of, &all);
             all.iter().copied().filter(|other| neighbours(other) >= neighbours(node)).collect::<Vec<_>>()
         };
         let choices: Vec<Vec<NodeId>> = trimmed.iter().map(choices).collect();
+
         let mut gone: Vec<Option<NodeId>> = trimmed.iter().map(|(_, node)| Some(*node)).collect();
         share_rest(&mut spare, &choices, &mut gone);
+
         for ((partition, stays), goes) in trimmed.into_iter().zip(gone.into_iter().flatten()) {
             if goes != stays {
                 self.take(partition, goes);
@@ -96,6 +107,7 @@ impl<'a> Targets<'a> {
         }
     }
 
+    /// The target node of a partition that should lose its replica first. Load counts only beyond `share`.
     fn most_loaded(&self, partition: usize, share: usize) -> Option<NodeId> {
         let last = self.assigned[partition].last();
         let primary = self.primary(partition);
@@ -126,6 +138,7 @@ impl<'a> Targets<'a> {
         }
     }
 
+    /// The best node for one more replica of a partition.
     fn least_loaded(&self, partition: usize) -> Option<NodeId> {
         let rank = |node: &NodeId| {
             (self.neighbours(partition, *node), self.load(*node), self.pair(partition, *node), *node)
@@ -135,7 +148,7 @@ impl<'a> Targets<'a> {
         others.copied().min_by_key(rank)
     }
 
-    /// Replicas that share a zone move to one that has fewer of their partition.
+    /// Moves replicas that share a zone to a zone that has fewer replicas of their partition.
     fn spread(&mut self) {
         for partition in 0..self.assigned.len() {
             while let Some(from) =
@@ -159,7 +172,9 @@ impl<'a> Targets<'a> {
                     self.take(partition, from);
                     self.put(partition, to);
                 }
-                None => drop(givers.remove(&from)),
+                None => {
+                    givers.remove(&from);
+                }
             }
         }
     }
@@ -172,7 +187,8 @@ impl<'a> Targets<'a> {
         takers.into_iter().find_map(|to| Some((self.cheapest(from, to)?, to)))
     }
 
-    /// A replica that is not there yet moves at no cost; a backup is moved without a hand-over.
+    /// The partition whose replica is cheapest to move from one node to the other. A replica that is not
+    /// there yet moves at no cost, and a backup moves without a hand-over.
     fn cheapest(&self, from: NodeId, to: NodeId) -> Option<usize> {
         let is_movable = |partition: &usize| {
             let assigned = &self.assigned[*partition];
@@ -180,6 +196,7 @@ impl<'a> Targets<'a> {
                 && !assigned.contains(&to)
                 && self.compare_zones(*partition, from, to).is_le()
         };
+
         let cost = |partition: &usize| {
             let held = self.held[*partition].as_ref();
             let is_held =
@@ -188,6 +205,7 @@ impl<'a> Targets<'a> {
             let is_primary = self.primary(*partition) == Some(from);
             (is_held, is_busy, is_primary, self.pair(*partition, to), *partition)
         };
+
         (0..self.assigned.len()).filter(is_movable).min_by_key(cost)
     }
 
@@ -222,6 +240,7 @@ impl<'a> Targets<'a> {
         self.loads.get(&node).copied().unwrap_or_default()
     }
 
+    /// The number of partitions with the same primary as this one that have a target replica on `node`.
     fn pair(&self, partition: usize, node: NodeId) -> usize {
         self.primary(partition)
             .and_then(|primary| self.pairs.get(&(primary, node)))
