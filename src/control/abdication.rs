@@ -1,8 +1,10 @@
 //! PURE: leadership transfer, which openraft 0.9 lacks (protocol rule 105).
 //!
-//! A leader that should be replaced stops sending, so that its followers time out and elect another one. The
-//! group has no leader meanwhile, so an attempt is limited in time, and is not repeated soon. Time is counted
-//! in steps.
+//! A leader that should be replaced, because another voter would be a better one, stops sending, so that its
+//! followers time out and elect another one. The group has no leader meanwhile, so an attempt is limited in
+//! time, and is not repeated soon.
+//!
+//! The module reads no clock. Time is counted in steps of 50 ms, which the loop in `election.rs` drives.
 
 use super::check_quorum::SILENT_STEPS;
 

@@ -1,4 +1,7 @@
 //! The first administrator of a new cluster, and its access token.
+//!
+//! The command that bootstraps a cluster carries the digest of this token. The cluster never stores the token
+//! itself, so the operator either configures it or reads a generated one from the file `admin.token`.
 
 use std::{fs, io, path::Path};
 
@@ -59,6 +62,7 @@ fn token_in(dir: &Path) -> Result<AccessToken> {
     let refuse = |error: io::Error| {
         Error::internal(format!("failed to access the file `{}`: {error}", path.display()))
     };
+
     match fs::read_to_string(&path) {
         Ok(text) => text.trim().parse().map_err(|error: Error| error.within(path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -1,4 +1,8 @@
 //! Content-addressed storage for model files.
+//!
+//! The catalog (the cluster's replicated metadata) names a model file only by its digest and size. Each node
+//! keeps the content here: as `models/DIGEST` in its data directory, or in memory if it has none. Every read
+//! from disk verifies the digest, and all I/O runs on blocking threads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -109,12 +113,14 @@ impl Blobs {
     }
 }
 
+/// Reads a file and verifies its digest; `None` if the file does not exist.
 fn read_file(path: &Path, digest: Digest) -> Result<Option<Bytes>> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(path, &error)),
     };
+
     if Digest::of(&bytes) != digest {
         return Err(Error::internal(format!("the model file `{}` is damaged", path.display()))
             .hint("deploy the model again"));
@@ -122,13 +128,14 @@ fn read_file(path: &Path, digest: Digest) -> Result<Option<Bytes>> {
     Ok(Some(bytes.into()))
 }
 
+/// Removes the temporary files in `dir`, and the blobs that are not `wanted`. Any other file stays.
 fn sweep(dir: &Path, wanted: &BTreeSet<String>) -> io::Result<()> {
     for item in fs::read_dir(dir)? {
         let item = item?;
         let name = item.file_name();
         let name = name.to_string_lossy();
-        let ours = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if name.ends_with(TEMPORARY) || (ours && !wanted.contains(&*name)) {
+        let is_blob = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if name.ends_with(TEMPORARY) || (is_blob && !wanted.contains(&*name)) {
             fs::remove_file(item.path())?;
         }
     }

@@ -5,6 +5,8 @@
 //! has `n - 1` promises. A node promises to at most one other, and a node that bootstraps has promised to
 //! none. So fewer than `2 n` nodes can never form two clusters, however the network is partitioned. A promise
 //! holds until its recipient reports that the round is over, or has been unreachable for a long time.
+//!
+//! This file has only the state of one node and its decisions. `founding.rs` sends the messages.
 
 use embergrid_types::NodeId;
 
@@ -41,6 +43,7 @@ impl Bootstrap {
         if !matches!(self.state, State::Open | State::Asking) {
             return None;
         }
+
         self.round = self.round.wrapping_add(1);
         self.state = State::Asking;
         Some(self.round)
@@ -68,19 +71,20 @@ impl Bootstrap {
         self.ask().is_some() && self.found()
     }
 
-    /// Handles a request for a promise. Returns whether it is granted.
+    /// Handles the request of the node `on` for a promise in its `round`. Returns whether it is granted.
     pub(super) fn promise(&mut self, on: NodeId, round: u64) -> bool {
-        let may = match self.state {
+        let is_granted = match self.state {
             State::Open => true,
             // The lower id wins, or two nodes that ask each other would wait forever.
             State::Asking => on < self.me,
             State::Promised { on: recipient, .. } => on == recipient,
             State::Founding => false,
         };
-        if may {
+
+        if is_granted {
             self.state = State::Promised { on, round };
         }
-        may
+        is_granted
     }
 
     /// Whether promises made to this node for `round` are still binding.

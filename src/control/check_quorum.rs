@@ -4,14 +4,14 @@
 //! followers from electing another leader. Raft therefore has a leader step down after an election timeout
 //! without responses from a majority (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 6.2).
 //! Here the leader stops sending instead, for long enough that the followers time out. It resumes if none of
-//! them is elected. Time is counted in steps.
+//! them is elected. Time is counted in steps of 50 ms, which the loop in `election.rs` drives.
 
 use super::election_timer::REPLACED_STEPS;
 
 /// The time for which a new or resuming leader sends without responses from a majority: 500 ms.
 const SENDING_STEPS: u32 = 10;
-/// The same for a leader that had such responses. They count as recent for 300 ms, so it also sends for 500
-/// ms in all.
+/// The time for which a leader keeps sending once the last responses of a majority are no longer recent. They
+/// count as recent for 300 ms, so this leader also sends for 500 ms in all.
 const GRACE_STEPS: u32 = 4;
 /// The pause that follows, long enough for the followers to elect a new leader.
 pub(super) const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;
@@ -32,8 +32,14 @@ impl CheckQuorum {
     /// Advances one step. `answers` is whether a majority has responded recently. Returns whether the leader
     /// may send during the next step.
     pub(super) fn step(&mut self, answers: bool) -> bool {
-        self.unanswered =
-            if answers { SENDING_STEPS - GRACE_STEPS } else { self.unanswered.saturating_add(1) };
+        if answers {
+            // Go to the point of the cycle at which `GRACE_STEPS` of sending are left.
+            self.unanswered = SENDING_STEPS - GRACE_STEPS;
+        } else {
+            self.unanswered = self.unanswered.saturating_add(1);
+        }
+
+        // Each cycle begins with the steps of sending, and ends with those of silence.
         self.unanswered % (SENDING_STEPS + SILENT_STEPS) < SENDING_STEPS
     }
 }

@@ -1,4 +1,6 @@
-//! Checksums for all values on disk, so that every read detects a flipped bit.
+//! Checksums for the values that the control group stores on disk, so that every read detects a flipped bit.
+//!
+//! A checksum also covers the value's key, so an intact value that is found under another key fails too.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

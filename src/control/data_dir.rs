@@ -1,7 +1,11 @@
-//! A node's data directory: its lock and the node id.
+//! A node's data directory: its lock, the node id, and helpers that write private files durably.
 //!
-//! The file of the Raft log is created before the id, and the id is marked as new until the log is
-//! initialised. So an id without a log means that the log was lost, and with it the node's votes.
+//! The file `lock` keeps a second process out. `node.toml` has the node id and the format version.
+//! `control.redb` is the database with the node's Raft log and vote.
+//!
+//! A node that has lost its votes must not start again under its old id, so a new directory has to be told
+//! from a damaged one. The file of the Raft log is therefore created before the id, and the id is marked as
+//! new until the log is initialised. An id without a log then means that the log was lost.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -23,9 +27,9 @@ const DATABASE: &str = "control.redb";
 const FORMAT: u32 = 24;
 
 /// The hint for an unusable data directory.
-pub(super) const RESTORE_HINT: &str = "if the disk is full, free some space. If the data directory is damaged, \
-    empty it: the node then joins its cluster as a new node; refill a single node with `embergrid restore`. \
-    In a cluster, never restore a data directory from a copy";
+pub(super) const RESTORE_HINT: &str = "if the disk is full, free some space. If the data directory is \
+    damaged, empty it: the node then joins its cluster as a new node; refill a single node with \
+    `embergrid restore`. In a cluster, never restore a data directory from a copy";
 
 /// A data directory, locked by this process.
 #[derive(Debug)]
@@ -38,6 +42,7 @@ pub(super) struct DataDir {
     _lock: File,
 }
 
+/// The content of `node.toml`, as it is stored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NodeFile {
@@ -59,6 +64,7 @@ impl DataDir {
                 .hint("choose a directory that this user can write to: `--data-dir DIR`")
         };
         create(path).map_err(refuse)?;
+
         let lock =
             private().create(true).truncate(false).write(true).open(path.join(LOCK)).map_err(refuse)?;
         match lock.try_lock() {
@@ -72,12 +78,16 @@ impl DataDir {
             }
             Err(TryLockError::Error(error)) => return Err(refuse(error)),
         }
+
         let Known { node, is_new } = match fs::read(path.join(NODE)) {
             Ok(bytes) => known(path, &bytes)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => match has_log(path) {
-                true => return Err(missing(&path.join(NODE))),
-                false => new(path).map_err(refuse)?,
-            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The log is written only after the id, so a log without an id means that the id was lost.
+                if has_log(path) {
+                    return Err(missing(&path.join(NODE)));
+                }
+                new(path).map_err(refuse)?
+            }
             Err(error) => return Err(refuse(error)),
         };
         Ok(DataDir { path: path.to_owned(), node, is_new, _lock: lock })
@@ -124,11 +134,13 @@ fn known(dir: &Path, bytes: &[u8]) -> Result<Known> {
     Ok(known)
 }
 
+/// Parses `node.toml`, and verifies its checksum and format. `place` names the file in errors.
 fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
     let damaged = |what: &str| Error::invalid(format!("{place}: {what}")).hint(RESTORE_HINT);
     let text = str::from_utf8(bytes).map_err(|_| damaged("the file is not valid UTF-8"))?;
     let NodeFile { format, node, new, sum } =
         read_toml(place, text).map_err(|error| error.hint(RESTORE_HINT))?;
+
     if sum != sum_of(format, &node, new) {
         return Err(damaged("the checksum does not match"));
     }
@@ -141,6 +153,7 @@ fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
              directory",
         ));
     }
+
     let id = u64::from_str_radix(&node, 16).ok().filter(|id| *id != 0);
     let id = id.ok_or_else(|| damaged(&format!("`{}` is not a valid node id", node.escape_debug())))?;
     Ok(Known { node: NodeId(id), is_new: new })
@@ -158,6 +171,7 @@ fn missing(file: &Path) -> Error {
 fn new(dir: &Path) -> io::Result<Known> {
     private().create(true).append(true).open(database(dir))?;
     sync(dir)?;
+
     let node = NodeId(random());
     write_node(dir, node, true)?;
     Ok(Known { node, is_new: true })
@@ -192,6 +206,7 @@ pub fn create(dir: &Path) -> io::Result<()> {
     }
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     create(parent)?;
+
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);

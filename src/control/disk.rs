@@ -1,5 +1,8 @@
 //! The control group's database: the Raft log and a few single values ([`Fact`]), in one file or in memory.
 //!
+//! It is a redb database with two tables, which openraft's log storage and state machine share. Every value
+//! is stored with a checksum. The I/O of [`Disk`] is synchronous, so async code runs it through [`blocking`].
+//!
 //! Commits use two phases, each with an fsync. With one phase, redb cannot distinguish a corrupt page from
 //! one torn by a crash. It would silently fall back to the previous commit, and could forget a vote.
 
@@ -66,14 +69,21 @@ impl Fault {
 /// The key of a value that is always replaced as a whole.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
+    /// This node's Raft vote.
     Vote,
+    /// The id of the last entry known to be committed.
     Committed,
+    /// The id of the last entry that a snapshot has replaced.
     Purged,
+    /// openraft's description of the snapshot.
     SnapshotMeta,
+    /// The snapshot of the state machine.
     Snapshot,
+    /// The starts of other nodes that this node recorded when it bootstrapped the cluster.
     Named,
+    /// The ids of this node's own starts, which reveal an old copy of the data directory.
     Starts,
-    /// The last purge for which the file was rewritten.
+    /// The last purge of erased data for which the file was [rewritten](Disk::rewrite).
     Rewritten,
 }
 
@@ -127,10 +137,12 @@ impl Disk {
     /// Opens the database in a data directory, or creates one in memory.
     pub(super) fn open(dir: Option<Arc<DataDir>>) -> Result<Self, Fault> {
         let Some(dir) = dir else { return Disk::of(InMemoryBackend::new(), DiskSpace::of(None), None) };
+
         let (backend, space) = file_in(&dir).map_err(Fault::Database)?;
         if !dir.is_new() && is_blank(&backend).map_err(redb::Error::from)? {
             return Err(Fault::Unreadable("it is empty, although this node has run before".to_owned()));
         }
+
         let disk = Disk::of(backend, space, Some(Arc::clone(&dir)))?;
         // A full disk blocks metadata changes, but need not prevent startup.
         let _ = disk.space.reserve();
@@ -182,11 +194,13 @@ impl Disk {
     /// Replaces the file atomically by a copy of its live data, because deleted values stay in free pages.
     /// Other users wait.
     pub(super) fn rewrite(&self) -> Result<(), redb::Error> {
-        let Some((dir, path)) = self.dir().zip(self.file()) else { return Ok(()) };
+        let (Some(dir), Some(path)) = (self.dir(), self.file()) else { return Ok(()) };
         let temporary = dir.join(format!("control{}", data_dir::TEMPORARY));
-        // After the rename, a lack of file descriptors would close the database for good.
+        // Open the directory now. If that failed after the rename, for lack of file descriptors, the database
+        // would stay closed for good.
         let directory = File::open(dir)?;
         let mut database = self.database.write();
+
         let replace = || -> Result<_, redb::Error> {
             let file = private().read(true).write(true).create(true).truncate(true).open(&temporary)?;
             copy(database.as_ref().ok_or(redb::Error::PreviousIo)?, file.try_clone()?)?;
@@ -194,8 +208,12 @@ impl Disk {
             fs::rename(&temporary, &path)?;
             Ok((new, file))
         };
-        // The copy may occupy the last free bytes of the disk.
+
+        // Remove a failed copy: it may occupy the last free bytes of the disk.
         let (new, file) = replace().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+
+        // Until the rename is durable, a restart may find either file, so neither may be written. If the sync
+        // fails, the database stays closed.
         *database = None;
         directory.sync_all()?;
         *database = Some(new);
@@ -229,6 +247,7 @@ impl Disk {
         let database = self.database()?;
         let mut transaction = begin(&database)?;
         transaction.set_durability(durability)?;
+
         {
             let mut log = transaction.open_table(LOG)?;
             if let Some(from) = batch.truncate_from {
@@ -240,6 +259,7 @@ impl Disk {
             for (index, entry) in &batch.entries {
                 log.insert(index, with_checksum(&index.to_le_bytes(), entry).as_slice())?;
             }
+
             let mut facts = transaction.open_table(FACTS)?;
             for (fact, value) in &batch.facts {
                 facts.insert(fact.name(), with_checksum(fact.name().as_bytes(), value).as_slice())?;
@@ -260,6 +280,7 @@ impl Disk {
             let facts = database.begin_read()?.open_table(FACTS)?;
             Ok(facts.get(fact.name())?.map(|value| value.value().to_vec()))
         };
+
         let Some(value) = read().map_err(Fault::Database)? else { return Ok(None) };
         let bytes = verified(fact.name().as_bytes(), &value);
         let bytes = bytes.ok_or_else(|| Fault::Damaged(format!("its {}", fact.name())))?;
@@ -326,6 +347,7 @@ fn copy(from: &Database, to: File) -> Result<(), redb::Error> {
     let target = begin(&to)?;
     let mut log = target.open_table(LOG)?;
     let mut facts = target.open_table(FACTS)?;
+
     for item in source.open_table(LOG)?.iter()? {
         let (index, entry) = item?;
         log.insert(index.value(), entry.value())?;
@@ -334,6 +356,7 @@ fn copy(from: &Database, to: File) -> Result<(), redb::Error> {
         let (name, value) = item?;
         facts.insert(name.value(), value.value())?;
     }
+
     drop((log, facts));
     Ok(target.commit()?)
 }
@@ -346,11 +369,13 @@ fn file_in(dir: &DataDir) -> Result<(FileBackend, DiskSpace), redb::Error> {
     Ok((FileBackend::new(file)?, space))
 }
 
+/// Opens or creates a database, after repairing its header, and verifies all of its pages.
 fn database_on(backend: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<Database, redb::Error> {
     repair(&backend)?;
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     let mut database = builder.create_with_backend(WaitingBackend { backend, space: Arc::clone(space) })?;
+
     // Otherwise redb verifies no checksums of a file that was closed cleanly.
     database.check_integrity()?;
     Ok(database)

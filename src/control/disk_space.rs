@@ -78,7 +78,11 @@ impl DiskSpace {
 
     /// Preallocates space beyond the end of the database. Fails if the disk is full.
     pub(super) fn reserve(&self) -> io::Result<()> {
-        match self.file.lock().as_ref().map_or(Ok(()), reserve_ahead) {
+        let reserved = match &*self.file.lock() {
+            Some(file) => reserve_ahead(file),
+            None => Ok(()),
+        };
+        match reserved {
             // Some file systems cannot preallocate. There, the write itself detects a full disk.
             Err(error) if !is_out_of_space(&error) => Ok(()),
             reserved => reserved,
@@ -101,6 +105,7 @@ impl DiskSpace {
             written = write();
             retries = retries.wrapping_add(1);
         }
+
         if retries > 0 {
             self.is_full.send_replace(false);
             tracing::info!("the control group no longer waits for space on the disk");
@@ -132,9 +137,11 @@ const AMPLE_BYTES: u64 = 64 << 20;
 #[cfg(target_os = "linux")]
 fn reserve_ahead(file: &File) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+
     let disk = fstatvfs(file)?;
     let has_plenty = disk.f_bavail.saturating_mul(disk.f_frsize) >= AMPLE_BYTES;
     let ahead = if has_plenty { AHEAD_BYTES } else { LEAST_AHEAD_BYTES };
+
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, file.metadata()?.len() + ahead)?)
 }
 

@@ -1,4 +1,14 @@
-//! Leader election with pre-vote.
+//! Leader election with pre-vote, in place of openraft's own election timer.
+//!
+//! [`watch`] runs on every node with peers, in steps of 50 ms. On the leader it sends the heartbeats. On a
+//! node that has lost contact with the leader, it asks the others whether they would vote for this node (the
+//! pre-vote), and starts a real election only if a majority would. A node that cannot win thus never deposes
+//! a working leader.
+//!
+//! Raft assumes that a log never loses entries, but a data directory may have been restored from an old copy.
+//! So the log of a restarted node is *unverified* until a leader has confirmed it. If a candidate can win
+//! only with the votes of unverified logs, it first waits for nodes that may have a longer log, and it does
+//! not stand while another node is known to have committed more than it has (protocol rule 47).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,6 +54,7 @@ impl Call for PreVote {
 /// A pre-vote response. Learners are asked too, because the candidate's membership may be stale.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Ballot {
+    /// The responder would vote for the candidate.
     is_promised: bool,
     /// The responder's log is more up to date than the candidate's.
     has_more: bool,
@@ -58,11 +69,10 @@ struct Ballot {
 struct Ballots(BTreeMap<NodeId, Ballot>);
 
 impl Ballots {
+    /// Whether the ballots for which `counts` is true come from a majority of each set of `voters`.
     fn is_majority(&self, voters: &[BTreeSet<NodeId>], counts: impl Fn(&Ballot) -> bool) -> bool {
-        is_majority(
-            voters,
-            &self.0.iter().filter(|(_, ballot)| counts(ballot)).map(|(node, _)| *node).collect(),
-        )
+        let counted = self.0.iter().filter(|(_, ballot)| counts(ballot)).map(|(node, _)| *node).collect();
+        is_majority(voters, &counted)
     }
 
     /// Whether a majority with verified logs grants the vote. Raft then guarantees that the candidate has
@@ -86,25 +96,30 @@ impl Ballots {
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, PreVote { last }| {
         group.belongs(from)?;
+
         let has_as_much = last >= group.log.last();
         let committed = group.raft.metrics().borrow().last_applied;
+
         let mut timer = group.election_timer.lock();
         let is_promised = !group.leads() && timer.would_vote(from.node, has_as_much, random());
         Ok(Ballot { is_promised, has_more: !has_as_much, committed, is_verified: timer.is_verified() })
     });
 }
 
-/// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats, and clears
-/// `may_send` if no majority responds, or the leader is no longer a voter or avoids leading, so that another
-/// node gets elected.
+/// Runs the election timer until the group shuts down. On the leader, it sends the heartbeats.
+///
+/// It silences the leader by clearing `may_send`, so that another node gets elected, if no majority responds,
+/// if the leader is no longer a voter, or if another voter would be a better leader.
 pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
     let mut check_quorum = CheckQuorum::default();
     let mut abdication = Abdication::new();
+
     // Time for which this process was paused does not count as silence of the leader.
     let mut steps = on_beat(Duration::from_millis(STEP_MS));
     for step in 0_u64.. {
         steps.tick().await;
         let Some(group) = group.upgrade() else { return };
+
         let leads = group.leads();
         if !leads {
             check_quorum.reset();
@@ -119,11 +134,14 @@ pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
                 // Fails only once Raft has stopped.
                 let _ = group.raft.trigger().heartbeat().await;
             }
+
+            // A leader is in contact with itself, and has every committed entry.
             let mut timer = group.election_timer.lock();
             timer.heard(random());
             timer.verified();
             continue;
         }
+
         if group.election_timer.lock().step() {
             group.stand().await;
         }
@@ -155,8 +173,9 @@ impl Group {
     /// Runs a pre-vote, and starts an election if this node would win it.
     async fn stand(&self) {
         let (voters, nodes) = self.voters_and_nodes().await;
-        let votes = voters.iter().any(|config| config.contains(&self.me.id));
-        let would_win = votes && self.may_stand(&voters, nodes, &self.pre_vote(&voters).await);
+        let is_voter = voters.iter().any(|config| config.contains(&self.me.id));
+        let would_win = is_voter && self.may_stand(&voters, nodes, &self.pre_vote(&voters).await);
+
         let stands = self.election_timer.lock().finish_pre_vote(would_win, random());
         if stands && let Err(fatal) = self.raft.trigger().elect().await {
             tracing::warn!("failed to start an election: {fatal}");
@@ -169,16 +188,22 @@ impl Group {
         if ballots.is_won_by_verified(voters) {
             return true;
         }
+
         let last = self.log.last();
         let mut timer = self.election_timer.lock();
         let ahead = timer.ahead_of(last, ballots.committed());
         if !ballots.is_majority(voters, |ballot| ballot.is_promised) {
             return false;
         }
+
         let Some(ahead) = ahead else {
+            // The majority depends on unverified logs. Stand once all nodes have responded and none has a
+            // longer log, or once the wait for them is over.
             return ballots.is_longest_of(nodes.into_iter()) || timer.has_waited();
         };
-        // Raft rules out such a majority unless one of its logs has lost entries.
+
+        // The node `ahead` has committed an entry that this node lacks. Raft rules out a majority for such a
+        // candidate, unless one of the majority's logs has lost entries.
         if timer.is_first_refusal() {
             self.log_behind(ahead);
         }
@@ -206,6 +231,7 @@ impl Group {
         };
         let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));
         let Some(net) = &self.net else { return ballots };
+
         let request = PreVote { last: self.log.last() };
         let known = voters.iter().flatten().copied().chain(self.addresses().into_keys());
         let others: BTreeSet<NodeId> = known.filter(|node| *node != self.me.id).collect();
@@ -215,6 +241,7 @@ impl Group {
             let request = request.clone();
             requests.spawn(async move { (other, net.call(other, &request, PRE_VOTE_TIMEOUT).await) });
         }
+
         while let Some(answered) = requests.join_next().await {
             if let Ok((other, Ok(ballot))) = answered {
                 ballots.0.insert(other, ballot);

@@ -4,7 +4,11 @@
 //! vote forever. Without pre-vote, a node that cannot win also forces the current leader to step down. So
 //! openraft's timer is disabled. A node that has not heard from a leader for a while first asks whether the
 //! others would vote for it, and starts an election only if a majority would. Each attempt draws a new random
-//! delay. Time is counted in steps.
+//! delay. Time is counted in steps, which the loop in `election.rs` drives.
+//!
+//! The timer also keeps what that loop needs to guard against a data directory that was restored from an old
+//! copy: whether a leader has confirmed this node's log since its start (it is then *verified*), the last
+//! commit that others have reported, and the time spent waiting for nodes that may have a longer log.
 
 use std::time::Duration;
 
@@ -34,6 +38,7 @@ pub(super) struct ElectionTimer {
     silent: u32,
     /// Steps until the next pre-vote. Counts down only after the lease has expired.
     wait: u32,
+    /// A pre-vote of this node is in progress, and has not been called off.
     is_asking: bool,
     /// Another voter would be a better leader (protocol rule 105).
     avoids_leading: bool,
@@ -41,6 +46,7 @@ pub(super) struct ElectionTimer {
     is_unverified: bool,
     /// The last entry that another node has reported as committed, and that node.
     committed: Option<(LogId, NodeId)>,
+    /// This node has declined an election that it would have won. Only the first time is logged.
     has_refused: bool,
     /// The steps for which an election that depends on unverified logs waits for unreachable nodes.
     patience: u32,
@@ -131,6 +137,7 @@ impl ElectionTimer {
         if !self.has_lost_leader() {
             return false;
         }
+
         self.wait = self.wait.saturating_sub(1);
         self.is_asking = self.wait == 0;
         self.is_asking
@@ -143,20 +150,25 @@ impl ElectionTimer {
 
     /// Takes the result of the pre-vote. Returns whether to start an election.
     pub(super) fn finish_pre_vote(&mut self, would_win: bool, random: u64) -> bool {
-        let stands = self.is_asking && would_win;
-        if self.is_asking {
-            self.is_asking = false;
-            self.wait = self.delay(random).saturating_add(if stands { ELECTING_STEPS } else { 0 });
+        // Since the pre-vote began, this node may have heard from a leader or granted another's pre-vote.
+        if !self.is_asking {
+            return false;
         }
-        stands
+
+        self.is_asking = false;
+        let election_steps = if would_win { ELECTING_STEPS } else { 0 };
+        self.wait = self.delay(random).saturating_add(election_steps);
+        would_win
     }
 
-    /// Handles a pre-vote request, and returns whether it is granted. Granting it postpones this node's own
-    /// attempt.
+    /// Handles a pre-vote request, and returns whether it is granted. `has_as_much` is whether the
+    /// candidate's log is at least as up to date as this node's. Granting the request postpones this node's
+    /// own attempt.
     pub(super) fn would_vote(&mut self, candidate: NodeId, has_as_much: bool, random: u64) -> bool {
         // If two nodes ask each other, the lower id wins.
         let goes_first = self.is_asking && self.me < candidate;
         let would = self.has_lost_leader() && has_as_much && !goes_first;
+
         if would {
             self.is_asking = false;
             self.wait = ELECTING_STEPS.saturating_add(self.delay(random));
@@ -165,6 +177,7 @@ impl ElectionTimer {
     }
 }
 
+/// Turns a random number into a delay of 1 to [`JITTER_STEPS`] steps.
 fn jitter(random: u64) -> u32 {
     // The remainder is below JITTER_STEPS, so the cast is lossless.
     1 + (random % u64::from(JITTER_STEPS)) as u32

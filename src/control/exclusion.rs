@@ -1,8 +1,12 @@
 //! Fencing: detects that this process must stop acting as its node (protocol rule 47). Either another process
 //! runs with the same node id, or this node has committed entries that the group's log lacks.
+//!
+//! Both happen when a data directory is copied. Each start of a node gets a higher number, its *incarnation*,
+//! so a process that finds a higher one than its own in the catalog has been replaced.
 
 use std::future::pending;
 
+use embergrid_catalog::Catalog;
 use embergrid_types::{Error, Incarnation, Result};
 use openraft::raft::AppendEntriesRequest;
 
@@ -11,8 +15,8 @@ use super::{
     raft::{LogId, Types},
 };
 
-const ONE_PROCESS_HINT: &str = "a data directory belongs to one process. To add a node, start it with an empty \
-    directory. If this process is the original and was paused, keep its directory and stop the clone";
+const ONE_PROCESS_HINT: &str = "a data directory belongs to one process. To add a node, start it with an \
+    empty directory. If this process is the original and was paused, keep its directory and stop the clone";
 
 impl Group {
     /// Waits until this process is fenced, and returns the reason. `incarnation` is its own, once that is
@@ -20,16 +24,20 @@ impl Group {
     pub(super) async fn excluded(&self, incarnation: Option<Incarnation>) -> Error {
         let mut catalog = self.catalog.clone();
         let mut diverged = self.has_diverged.subscribe();
-        let is_replaced = |at: Option<Incarnation>| incarnation.is_some() && at > incarnation;
+        let is_replaced = |catalog: &Catalog| {
+            let latest = catalog.member(self.me.id).map(|me| me.incarnation);
+            incarnation.is_some() && latest > incarnation
+        };
         let refused = async {
             match &self.net {
                 Some(net) => net.refused_as_duplicate().await,
                 None => pending().await,
             }
         };
+
         tokio::select! {
             why = refused => Error::conflict(why).hint(ONE_PROCESS_HINT),
-            Ok(_) = catalog.wait_for(|catalog| is_replaced(catalog.member(self.me.id).map(|me| me.incarnation))) => {
+            Ok(_) = catalog.wait_for(|catalog| is_replaced(catalog)) => {
                 Error::conflict(format!(
                     "another process has started as the node {}, with a copy of its data directory",
                     self.me.id
@@ -44,6 +52,7 @@ impl Group {
     /// with its files unchanged.
     pub(super) fn check_leader_log(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
         let Some(applied) = self.raft.metrics().borrow().last_applied else { return Ok(()) };
+
         let mut sent = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
         if sent.any(|sent| replaces(sent, &applied)) {
             self.has_diverged.send_replace(true);

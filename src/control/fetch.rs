@@ -1,4 +1,8 @@
 //! Fetches model files from other nodes.
+//!
+//! The catalog replicates only the digest and the size of a model file. A node that lacks the content asks
+//! the connected nodes of its cluster one after another, reads the file in parts, verifies the digest, and
+//! stores it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,6 +44,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Fetch { digest, offset }| {
         group.belongs(from)?;
         let Some(bytes) = group.blobs.read(digest).await? else { return Ok(None) };
+
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
         let end = start.saturating_add(PART_BYTES as usize).min(bytes.len());
         Ok(Some(Part { bytes: bytes.len() as u64, part: Raw(bytes.slice(start..end)) }))
@@ -66,17 +71,18 @@ impl Group {
             // A corrupt local copy is fetched again.
             Err(error) => tracing::warn!("{error}"),
         }
-        let mut why = Error::unavailable("no other node is connected");
+
+        let mut last_error = Error::unavailable("no other node is connected");
         for node in self.cluster_peers() {
             match self.fetch_from(node, digest, bytes).await {
                 Ok(found) => {
                     self.blobs.put(found.clone()).await?;
                     return Ok(found);
                 }
-                Err(error) => why = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(why.within(format_args!("the model file {digest} is missing or damaged on this node")))
+        Err(last_error.within(format_args!("the model file {digest} is missing or damaged on this node")))
     }
 
     fn cluster_peers(&self) -> Vec<NodeId> {
@@ -84,8 +90,10 @@ impl Group {
         self.seen().into_iter().filter(|(_, of)| *of == cluster).map(|(node, _)| node).collect()
     }
 
+    /// Reads a whole file of `bytes` bytes from one node, and verifies its digest.
     async fn fetch_from(&self, node: NodeId, digest: Digest, bytes: u64) -> Result<Bytes> {
         let Some(net) = &self.net else { return Err(Error::unavailable("this node has no peers")) };
+
         let mut found = BytesMut::new();
         while (found.len() as u64) < bytes || found.is_empty() {
             let fetch = Fetch { digest, offset: found.len() as u64 };
@@ -99,6 +107,7 @@ impl Group {
             }
             found.extend_from_slice(&part);
         }
+
         if Digest::of(&found) != digest {
             return Err(Error::internal(format!(
                 "the copy from node {node} is damaged: its digest does not match"

@@ -1,4 +1,9 @@
 //! Runs the [`bootstrap`](super::bootstrap) protocol, by which nodes without a cluster form one.
+//!
+//! A starting node that sees no cluster polls [`Group::try_bootstrap`]. The node with the lowest id asks the
+//! others to promise to join it, in a numbered *round*. With enough promises it *founds* the cluster: it
+//! starts a Raft group as the only voter, and commits the first command, which lists the other nodes. A node
+//! that has promised waits, and is free again once that round is abandoned or the asking node is gone.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -86,9 +91,11 @@ impl Group {
             }
             Some(expected) => usize::try_from(expected).unwrap_or(usize::MAX),
         };
+
         if self.bootstrap.lock().promised_to().is_some() {
             return self.check_promise(search).await;
         }
+
         let seen = self.seen();
         let others = match plan(self.me.id, expected, seen.keys().copied()) {
             Plan::Ask(others) => others,
@@ -99,14 +106,19 @@ impl Group {
             }
             Plan::Follow(first) => {
                 search.waits_for = format!("node {first} to bootstrap a cluster of {expected}");
-                search.followed += u32::from(search.is_timed);
+                if search.is_timed {
+                    search.followed += 1;
+                }
                 if search.followed < MAX_DEFERRALS {
                     return Ok(None);
                 }
+
+                // The node with the lowest id has not bootstrapped in time, so this one tries itself.
                 search.followed = 0;
                 seen.into_keys().collect()
             }
         };
+
         let promises = self.request_promises(&others).await;
         if promises.len() + 1 < expected || !self.bootstrap.lock().found() {
             self.bootstrap.lock().give_up();
@@ -116,17 +128,19 @@ impl Group {
         self.found(options, promises).await.map(Some)
     }
 
+    /// Bootstraps a cluster of one, unless this node has promised to join another node.
     async fn found_alone(&self, options: &Options, search: &mut Search) -> Result<Option<Started>> {
         let is_free = self.bootstrap.lock().found_alone();
-        match is_free {
-            true => self.found(options, Vec::new()).await.map(Some),
-            false => self.check_promise(search).await,
+        if !is_free {
+            return self.check_promise(search).await;
         }
+        self.found(options, Vec::new()).await.map(Some)
     }
 
     /// Requests promises from `others`, and returns those that are granted.
     async fn request_promises(&self, others: &[NodeId]) -> Vec<Promise> {
         let (Some(round), Some(net)) = (self.bootstrap.lock().ask(), &self.net) else { return Vec::new() };
+
         let mut promises = Vec::new();
         for other in others {
             match net.call(*other, &RequestPromise { round }, CALL_TIMEOUT).await {
@@ -143,13 +157,16 @@ impl Group {
             return Ok(None);
         };
         search.waits_for = format!("node {on} to bootstrap the cluster");
+
         if self.seen().contains_key(&on) {
             search.unseen = 0;
             if net.call(on, &IsRoundActive { round }, CALL_TIMEOUT).await == Ok(false) {
                 self.bootstrap.lock().release(on, round);
             }
         } else {
-            search.unseen += u32::from(search.is_timed);
+            if search.is_timed {
+                search.unseen += 1;
+            }
             if search.unseen > PROMISE_EXPIRY_POLLS {
                 search.unseen = 0;
                 self.bootstrap.lock().release(on, round);
@@ -164,11 +181,13 @@ impl Group {
         let administrator = self.first_administrator(options).await?;
         let cluster = random();
         self.settle(cluster);
+
         let voters = BTreeMap::from([(self.me.id.0, BasicNode::new(&self.me.peer_address))]);
         self.raft.initialize(voters).await.map_err(failed)?;
         self.lead().await?;
         let named = others.iter().map(|other| (other.node.id, other.start)).collect();
         self.name(named).await?;
+
         let founding = Founding {
             cluster,
             key: Some(ClusterKey::new(random_bytes()?)),
@@ -191,6 +210,7 @@ impl Group {
                 return Err(Error::internal("failed to bootstrap the cluster: unexpected response"));
             }
         };
+
         tracing::info!("bootstrapped the cluster {cluster:016x}");
         if let Some(net) = &self.net {
             net.introduce(started.incarnation, cluster);

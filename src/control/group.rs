@@ -1,4 +1,8 @@
 //! The state that all parts of the control group share on one node.
+//!
+//! The control group is the Raft group that replicates the catalog, the cluster's metadata. [`Group`] holds
+//! this node's Raft instance, storage and network, and answers simple questions about the leader and the
+//! members. The modules for elections, joins and proposals each add their methods to it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -131,18 +135,20 @@ impl Group {
         seen.iter().map(|(node, seen)| (*node, seen.peer.cluster)).collect()
     }
 
-    /// The known peer addresses of the cluster's nodes: from the Raft membership, their hellos and the
-    /// catalog, in rising priority.
+    /// The known peer addresses of the cluster's nodes. An address in the catalog overrides the one that a
+    /// connected node has announced, which overrides the one in the Raft membership.
     pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let cluster = self.cluster();
         let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
         let mut known: BTreeMap<NodeId, String> =
             membership.nodes().map(|(node, place)| (NodeId(*node), place.addr.clone())).collect();
+
         if let Some(net) = &self.net {
             let seen = Arc::clone(&net.seen().borrow());
             let cluster_peers = seen.iter().filter(|(_, seen)| cluster != 0 && seen.peer.cluster == cluster);
             known.extend(cluster_peers.map(|(node, seen)| (*node, seen.address.clone())));
         }
+
         let members = self.catalog();
         known.extend(members.members().map(|member| (member.node.id, member.node.peer_address.clone())));
         known
@@ -165,8 +171,10 @@ impl Group {
     /// The voter sets, and all Raft members including learners.
     pub(super) async fn voters_and_nodes(&self) -> (Vec<BTreeSet<NodeId>>, BTreeSet<NodeId>) {
         let membership = self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
-        // Raft has shut down.
-        let Ok(membership) = membership.await else { return (Vec::new(), BTreeSet::new()) };
+        let Ok(membership) = membership.await else {
+            // Raft has shut down.
+            return (Vec::new(), BTreeSet::new());
+        };
         (voter_sets(membership.membership()), membership.nodes().map(|(node, _)| NodeId(*node)).collect())
     }
 

@@ -1,4 +1,9 @@
 //! The public handle to this node's member of the control group.
+//!
+//! The control group is the Raft group that replicates the catalog, the cluster's metadata. A node calls
+//! [`Control::open`] to load its state from disk, and [`Control::start`] to join or bootstrap a cluster. It
+//! then watches the catalog and proposes commands through [`Control`], and exits if [`Control::failed`]
+//! resolves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,8 +100,8 @@ impl Options {
         ];
         for (key, given, in_force) in fixed.into_iter().filter(|(_, given, in_force)| given != in_force) {
             tracing::warn!(
-                "node.{key} = {given} has no effect: the cluster was bootstrapped with {in_force}, which stays in force; to change it, \
-                 restore a backup into a new cluster"
+                "node.{key} = {given} has no effect: the cluster was bootstrapped with {in_force}, which \
+                 stays in force; to change it, restore a backup into a new cluster"
             );
         }
     }
@@ -137,6 +142,7 @@ impl Control {
             let is_founded = opened.cluster != 0;
             let (group, mut tasks) = assemble(opened, &options, net).await?;
             tasks.spawn(voter_reconciler::reconcile(Arc::downgrade(&group), options.dead_after));
+
             let entered = tokio::select! {
                 entered = group.enter(&options, is_founded) => entered,
                 error = group.excluded(None) => Err(error),
@@ -148,6 +154,7 @@ impl Control {
                     return Err(error);
                 }
             };
+
             let (progress, purged) = watch::channel(Ok(CatalogVersion::default()));
             tasks.spawn(purge::follow(
                 group.raft.clone(),
@@ -155,6 +162,7 @@ impl Control {
                 group.catalog.clone(),
                 progress,
             ));
+
             let control = Control { group, started, purged, tasks: Mutex::new(tasks) };
             control.settle_in().await?;
             options.warn_if_ignored(&control.catalog());
@@ -170,13 +178,16 @@ impl Control {
         blocking(disk, move |disk| starts.finish(disk))
             .await
             .map_err(|fault| broken(fault, disk.file().as_deref()))?;
+
         if let Some(net) = &self.group.net {
             net.introduce(self.started.incarnation, catalog.cluster);
         }
         self.dial();
+
         let space = Arc::clone(&self.group.disk.space);
         self.tasks.lock().spawn(wait_while_alone(space, self.started.node, self.watch()));
         self.group.blobs.keep(catalog.blobs().map(|(_, blob)| blob.digest).collect()).await?;
+
         voter_reconciler::warn_if_two_nodes(&catalog);
         if self.started.new_generation {
             tracing::warn!(
@@ -192,7 +203,8 @@ impl Control {
         self.started
     }
 
-    /// The last purge that this node's database has passed, or the error that holds the next one up.
+    /// The last purge of erased data that this node's control database has completed, or the error that holds
+    /// up the next one.
     pub fn purged(&self) -> Result<CatalogVersion> {
         self.purged.borrow().clone()
     }
@@ -239,9 +251,14 @@ impl Control {
         let staying = staying.map(|member| member.node.id).filter(|node| !silent.contains(node)).collect();
         let configs = self.group.voter_sets();
         let mut needed = voters::needed(&configs, &staying);
+
         // A leader that is no longer a voter is needed until a voter succeeds it.
         let has_vote = |node: &NodeId| configs.iter().any(|config| config.contains(node));
-        needed.extend(self.group.leader().filter(|leader| !has_vote(leader)));
+        if let Some(leader) = self.group.leader()
+            && !has_vote(&leader)
+        {
+            needed.insert(leader);
+        }
         needed
     }
 
@@ -263,7 +280,8 @@ impl Control {
 
     /// The leader; `None` during an election, or while it has no quorum.
     pub fn leader(&self) -> Option<NodeId> {
-        self.group.leader().filter(|_| self.group.is_led())
+        let leader = self.group.leader()?;
+        self.group.is_led().then_some(leader)
     }
 
     /// Makes the network dial all known nodes of the cluster.
@@ -322,6 +340,7 @@ impl Control {
         Error::internal(format!("a task of the control group has failed: {}", panicked.await))
     }
 
+    /// Waits until Raft stops with a fatal error. After an orderly shutdown, it never returns.
     async fn consensus_failed(&self) -> Error {
         let mut metrics = self.group.raft.metrics();
         loop {
@@ -344,6 +363,7 @@ impl Control {
         Box::pin(async move {
             let mut tasks = std::mem::take(&mut *self.tasks.lock());
             tasks.shutdown().await;
+
             // Raft cannot shut down while a write is blocked.
             self.group.disk.space.set_waiting(false);
             stop(&self.group.raft).await;
@@ -356,12 +376,14 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let Opened { node, cluster, disk, machine, blobs, named, .. } = opened;
     let starts = blocking(&disk, move |disk| log::step_down(disk, node).and_then(|()| Starts::begin(disk)));
     let starts = starts.await.map_err(|fault| broken(fault, disk.file().as_deref()))?;
+
     let catalog = machine.watch();
     let log = Log::new(Arc::clone(&disk));
     let peers = Peers::new(net.clone());
     let may_send = peers.may_send();
     let raft = Raft::new(node.0, raft::config(net.is_some())?, peers, log.clone(), machine);
     let raft = raft.await.map_err(failed)?;
+
     let (shown, leadership) = watch::channel(Leadership::default());
     let me = Node {
         id: node,
@@ -375,6 +397,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         start_id: starts.id(),
         connectors: options.connectors.clone(),
     };
+
     let start = random();
     let group = Arc::new(Group {
         me,
@@ -398,6 +421,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         has_resigned: AtomicBool::new(false),
         has_diverged: watch::Sender::new(false),
     });
+
     let mut tasks = JoinSet::new();
     tasks.spawn(leadership::follow(group.raft.metrics(), shown));
     if let Some(net) = &group.net {

@@ -1,4 +1,9 @@
 //! Joining: a starting node asks the leader to record its start.
+//!
+//! New members take this path, and so do old ones that restart. The leader adds the node to the Raft group as
+//! a learner (a member without a vote), and commits a command that gives the start its *incarnation*, a
+//! number that rises with each start of the node. That command is a compare-and-set on the previous
+//! incarnation, so a request can be repeated or delayed without harm.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,7 +31,9 @@ pub(super) struct Join {
     /// The node's last known incarnation; zero for none. The start is recorded only if this is still the
     /// current one, so a delayed request is harmless.
     pub(super) after: Incarnation,
+    /// The replicas that the node has found on its disk.
     pub(super) found: Option<Inventory>,
+    /// The start ids in the node's data directory, which reveal whether that is an old copy.
     pub(super) starts: Starts,
 }
 
@@ -72,18 +79,23 @@ impl Group {
         if !self.leads() {
             return Ok(Joined::Elsewhere { leader: self.leader(), known: self.addresses() });
         }
+
         // The reconciler removes learners that are not in the catalog. Hold it off until this one is.
         let _one_at_a_time = self.membership.lock().await;
         let catalog = self.confirmed().await?;
         if !catalog.is_founded() {
             return Err(Error::unavailable("the cluster is still being bootstrapped"));
         }
+
         catalog.check_release(&join.node.name, join.node.format)?;
         if join.found.as_ref().is_some_and(|found| found.is_later_than(&catalog)) {
             return Ok(Joined::Refused(metadata_behind(&join.node)));
         }
+
         self.add_learner(&join.node).await?;
         let last = catalog.member(join.node.id).map_or(Incarnation(0), |member| member.incarnation);
+
+        // The bootstrap may have recorded this very start already, when the node promised to join.
         if last == Incarnation(1) && self.named.lock().get(&join.node.id) == Some(&join.start) {
             let index = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
             return Ok(Joined::Recorded {
@@ -93,13 +105,16 @@ impl Group {
                 is_outdated: false,
             });
         }
+
         if last != join.after {
             return Ok(Joined::At(last));
         }
+
         let id = join.node.id;
         let is_outdated = catalog.member(id).is_some_and(|member| !join.starts.knows(member.node.start_id));
         let found = join.found.map(|found| if is_outdated { found.outdated() } else { found });
         let command = Command::StartNode { node: join.node, after: Some(join.after), found };
+
         match self.commit(command).await {
             Outcome::Applied { index, response: Ok(Response::Started { incarnation, new_generation }) } => {
                 Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated })
@@ -107,7 +122,7 @@ impl Group {
             Outcome::Applied { response: Err(error), .. } if error.class == Class::Conflict => {
                 // Another request of the same node came first, or the cluster is full.
                 match self.catalog().member(id).map(|member| member.incarnation) {
-                    Some(at) if at != join.after => Ok(Joined::At(at)),
+                    Some(current) if current != join.after => Ok(Joined::At(current)),
                     _ => Err(error),
                 }
             }
@@ -128,6 +143,7 @@ impl Group {
         if known.await.map_err(failed)? {
             return Ok(());
         }
+
         let added = self.raft.add_learner(node.id.0, BasicNode::new(&node.peer_address), false);
         match tokio::time::timeout(JOIN_TIMEOUT, added).await {
             Ok(Ok(_)) => Ok(()),

@@ -1,4 +1,7 @@
 //! A JSON wrapper for values that the peer codec cannot encode.
+//!
+//! The binary codec between nodes is not self-describing. [`Json`] passes a value through it as a string of
+//! bytes that holds JSON. The Raft messages and the proposals use it.
 
 use std::{fmt, marker::PhantomData};
 
@@ -22,6 +25,7 @@ impl<T: Serialize> Serialize for Json<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text<T>(PhantomData<T>);
+
         impl<T: DeserializeOwned> Visitor<'_> for Text<T> {
             type Value = T;
 
@@ -33,6 +37,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
                 serde_json::from_slice(bytes).map_err(E::custom)
             }
         }
+
         deserializer.deserialize_bytes(Text(PhantomData)).map(Json).map_err(D::Error::custom)
     }
 }

@@ -1,4 +1,7 @@
 //! Tracks the leader of the control group.
+//!
+//! openraft publishes the leader among its metrics, which change with every log entry. This module derives a
+//! watch channel that wakes its receivers only when the leader or the term changes.
 
 use embergrid_types::NodeId;
 use openraft::ServerState;

@@ -1,4 +1,4 @@
-//! The control group: replicates the catalog with Raft.
+//! The control group: replicates the catalog, which is all metadata of the cluster, with Raft.
 //!
 //! openraft orders the commands of a [`Catalog`](embergrid_catalog::Catalog). [`Control`] proposes them
 //! from any node, and publishes the resulting catalog through a watch channel. The group is never on the path

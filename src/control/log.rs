@@ -1,4 +1,8 @@
-//! The Raft log storage.
+//! The Raft log storage: openraft's [`RaftLogStorage`] on top of the control database ([`Disk`]).
+//!
+//! Entries are stored as JSON under their index. The vote, the commit index and the last purged entry are
+//! single values ([`Fact`]). Each method does its I/O on a blocking thread, and every write but that of the
+//! commit index is durable when it returns.
 
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
 
@@ -137,10 +141,12 @@ impl RaftLogStorage<Types> for Log {
         };
         let entries: Result<Vec<_>, Fault> = entries.into_iter().map(packed).collect();
         let batch = entries.map(|entries| Batch { entries, ..Batch::default() });
+
         let written = self.write(ErrorSubject::Logs, batch).await;
         if written.is_ok() {
             *self.last.lock() = last;
         }
+
         // The write has completed, so the entries are both readable and durable.
         callback
             .log_io_completed(written.as_ref().copied().map_err(|error| io::Error::other(error.to_string())));
@@ -157,11 +163,14 @@ impl RaftLogStorage<Types> for Log {
     /// leader's snapshot, and a crash between the two would leave neither.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let mut snapshot_end = self.disk.snapshot_end.subscribe();
+        // `snapshot_end` is the first index that the saved snapshot lacks, or `None` if an install has
+        // failed.
         let settled = snapshot_end.wait_for(|end| end.is_none_or(|end| end > log_id.index));
         let is_saved = settled.await.is_ok_and(|end| end.is_some());
         if !is_saved {
             return Err(storage_error(ErrorSubject::Logs, ErrorVerb::Delete, &Fault::NoSnapshot));
         }
+
         let batch = Batch { purge_to: Some(log_id.index), ..Batch::default() };
         self.write(ErrorSubject::Logs, batch.fact(Fact::Purged, &log_id)).await?;
         let mut last = self.last.lock();

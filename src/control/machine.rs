@@ -1,4 +1,8 @@
 //! The Raft state machine: the catalog in memory, with its snapshot on disk.
+//!
+//! openraft passes committed entries to [`Machine`], which applies their commands to the catalog (the
+//! cluster's metadata) and publishes the result through a watch channel. Applying writes nothing to disk: a
+//! restart loads the last snapshot, and openraft applies the later entries again.
 
 use std::{io::Cursor, sync::Arc};
 
@@ -22,6 +26,7 @@ pub(super) struct State {
     pub(super) applied: Option<LogId>,
     pub(super) membership: StoredMembership,
     pub(super) catalog: Catalog,
+    /// The responses to recent commands, so that a retried command takes effect only once.
     pub(super) responses: ResponseCache,
 }
 
@@ -85,7 +90,9 @@ impl Machine {
     fn publish(&self) {
         self.published.send_if_modified(|shown| {
             let latest = &self.state.catalog;
-            let version = |of: &Catalog| (of.version, of.placement, of.jobs_version, of.connectors_version);
+            let version = |catalog: &Catalog| {
+                (catalog.version, catalog.placement, catalog.jobs_version, catalog.connectors_version)
+            };
             let changed = version(shown) != version(latest);
             if changed || shown.next_session() != latest.next_session() {
                 *shown = Arc::new(self.state.catalog.clone());
@@ -127,12 +134,15 @@ impl RaftStateMachine<Types> for Machine {
     ) -> Result<(), StorageError> {
         let bytes = snapshot.into_inner();
         let failed = |verb: ErrorVerb, fault: Fault| {
+            // Fail a purge of the log that waits for this snapshot.
             self.disk.snapshot_end.send_replace(None);
             storage_error(ErrorSubject::Snapshot(Some(meta.signature())), verb, &fault)
         };
+
         let state: State =
             serde_json::from_slice(&bytes).map_err(|error| failed(ErrorVerb::Read, Fault::Content(error)))?;
         save(&self.disk, meta.clone(), bytes).await.map_err(|fault| failed(ErrorVerb::Write, fault))?;
+
         self.state = State { applied: meta.last_log_id, membership: meta.last_membership.clone(), ..state };
         self.publish();
         Ok(())
@@ -141,7 +151,9 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
         let saved = blocking(&self.disk, |disk| {
             let _lock = disk.snapshot_lock.lock();
-            Ok(disk.fact::<SnapshotMeta>(Fact::SnapshotMeta)?.zip(disk.raw_fact(Fact::Snapshot)?))
+            let meta = disk.fact::<SnapshotMeta>(Fact::SnapshotMeta)?;
+            let bytes = disk.raw_fact(Fact::Snapshot)?;
+            Ok(meta.zip(bytes))
         });
         let saved = saved
             .await
@@ -159,6 +171,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             last_membership: self.state.membership.clone(),
             snapshot_id: self.state.applied.map_or_else(String::new, |applied| applied.to_string()),
         };
+
         save(&self.disk, meta.clone(), bytes.clone()).await.map_err(|fault| failed(&fault))?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
     }
@@ -169,15 +182,16 @@ impl RaftSnapshotBuilder<Types> for Builder {
 async fn save(disk: &Arc<Disk>, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<(), Fault> {
     blocking(disk, move |disk| {
         let _lock = disk.snapshot_lock.lock();
-        if disk
-            .fact::<SnapshotMeta>(Fact::SnapshotMeta)?
-            .is_some_and(|saved| saved.last_log_id > meta.last_log_id)
-        {
+        let saved = disk.fact::<SnapshotMeta>(Fact::SnapshotMeta)?;
+        if saved.is_some_and(|saved| saved.last_log_id > meta.last_log_id) {
             return Ok(());
         }
+
         let mut batch = Batch::default().fact(Fact::SnapshotMeta, &meta)?;
         batch.facts.push((Fact::Snapshot, bytes));
         disk.write(&batch)?;
+
+        // The log may now be purged up to the end of this snapshot.
         disk.snapshot_end.send_modify(|end| *end = end.map(|end| end.max(meta.last_log_id.next_index())));
         Ok(())
     })

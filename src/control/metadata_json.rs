@@ -1,4 +1,8 @@
-//! The catalog's metadata within a JSON document of another crate.
+//! Lets another crate embed the catalog's metadata in a JSON document, without compiling its serde code
+//! again.
+//!
+//! Generic code is compiled in the crate that instantiates it. The wrapper therefore goes through two
+//! functions that are not generic, and hands the caller's serializer raw JSON.
 
 use embergrid_catalog::Metadata;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};

@@ -1,4 +1,8 @@
 //! Loads the control group's state from the data directory.
+//!
+//! This is the first half of a node's start: it locks the directory, opens the database, and restores the
+//! last snapshot of the catalog. The caller learns the node id and the cluster id from [`Opened`] before Raft
+//! runs, and then passes it to `Control::start`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,24 +63,31 @@ impl Opened {
             let node = dir.as_deref().map_or_else(|| NodeId(random()), DataDir::node);
             Ok(Disk::open(dir).and_then(|disk| Opened::read(node, disk, blobs)))
         });
+
+        // The outer error concerns the directory, and the inner one the database.
         let opened: Result<_> = opened.await.unwrap_or_else(|ended| Ok(Err(Fault::of(ended))));
         opened?.map_err(|fault| broken(fault, file.as_deref()))
     }
 
+    /// Restores the state machine from an open database, and finds the cluster that it belongs to.
     pub(super) fn read(node: NodeId, disk: Disk, blobs: Blobs) -> std::result::Result<Self, Fault> {
         let disk = Arc::new(disk);
         let mut machine = Machine::open(Arc::clone(&disk))?;
         // Read all entries, to detect corruption at startup instead of later.
         let entries: Vec<Entry> = disk.entries(..)?;
-        let known = (machine.cluster(), machine.watch().borrow().partition_count);
-        let known = Some(known).filter(|(cluster, _)| *cluster != 0);
-        let (cluster, partition_count) = known.or_else(|| founded(&entries)).unwrap_or_default();
+
+        // Before the first snapshot, only the bootstrap command in the log names the cluster.
+        let (cluster, partition_count) = match machine.cluster() {
+            0 => founded(&entries).unwrap_or_default(),
+            cluster => (cluster, machine.watch().borrow().partition_count),
+        };
         if cluster == 0 && alone(&entries) == Some(node) {
             // The node crashed during bootstrap, after initialising Raft. No other node knows of that group,
             // so this one may discard it and join another.
             disk.clear()?;
             machine = Machine::open(Arc::clone(&disk))?;
         }
+
         let named = disk.fact(Fact::Named)?.unwrap_or_default();
         Ok(Opened { named, node, cluster, disk, machine, blobs, partition_count })
     }
@@ -102,8 +113,11 @@ fn alone(entries: &[Entry]) -> Option<NodeId> {
         })
         .flatten()
         .collect();
-    let mut voters = voters.into_iter();
-    voters.next().filter(|_| voters.next().is_none()).map(NodeId)
+
+    if voters.len() != 1 {
+        return None;
+    }
+    voters.first().copied().map(NodeId)
 }
 
 /// The error for an unusable database file, with a hint for recovery.

@@ -1,4 +1,9 @@
 //! The Raft transport: openraft's RPCs over the peer network.
+//!
+//! The first half of the file has the messages and their handlers. These reject nodes of other clusters, pass
+//! each request to openraft, and tell the election timer of contact with the leader. The second half is the
+//! client through which openraft sends. It sends no entries, heartbeats or snapshots while the flag
+//! `may_send` is clear, which is how a leader is made to fall silent so that another one is elected.
 
 use std::{
     sync::{
@@ -90,6 +95,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
     group.answer(net, async |group, from, install: Install| {
         group.belongs(from)?;
+
         let request = InstallSnapshotRequest {
             vote: install.vote.0,
             meta: install.meta.0,
@@ -97,6 +103,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
             data: install.data.0.into(),
             done: install.done,
         };
+
         let vote = request.vote;
         let answer = group.raft.install_snapshot(request).await;
         if answer.as_ref().is_ok_and(|answer| answer.vote <= vote) {
@@ -106,6 +113,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
 }
 
+/// Handles AppendEntries, and updates the election timer.
 async fn append(
     group: &Group,
     from: Peer,
@@ -113,8 +121,11 @@ async fn append(
 ) -> Result<<Append as Call>::Answer> {
     group.belongs(from)?;
     group.check_leader_log(&request)?;
+
     let committed = request.leader_commit;
     let answer = group.raft.append_entries(request).await;
+
+    // A restarted node's log may be an old copy. It is verified once it has all that a leader has committed.
     if matches!(answer, Ok(AppendEntriesResponse::Success)) && group.log.last() >= committed {
         group.election_timer.lock().verified();
     }
@@ -145,11 +156,12 @@ impl Peers {
         self.net.clone().ok_or_else(|| Error::unavailable("a node without a network has no peers"))
     }
 
+    /// The network for the requests of a leader; an error while this leader must be silent.
     fn net_of_leader(&self) -> Result<Net> {
-        match self.may_send.load(Ordering::Relaxed) {
-            true => self.net(),
-            false => Err(Error::unavailable("this leader has no quorum")),
+        if !self.may_send.load(Ordering::Relaxed) {
+            return Err(Error::unavailable("this leader has no quorum"));
         }
+        self.net()
     }
 }
 
@@ -185,6 +197,7 @@ impl RaftNetworkFactory<Types> for Peers {
     }
 }
 
+/// Makes one call, and converts its errors for openraft.
 async fn call<C, T, E>(net: Result<Net>, to: NodeId, request: &C, within: Duration) -> Outcome<T, E>
 where
     C: Call<Answer = Answer<T, E>>,
@@ -216,13 +229,15 @@ impl RaftNetwork<Types> for PeerClient {
         option: RPCOption,
     ) -> Outcome<AppendEntriesResponse<u64>> {
         let Some(last) = request.entries.last().map(|entry| entry.log_id) else {
+            // A request without entries is a heartbeat. It takes the heartbeats' connection if that is up.
             let net = self.peers.net_of_leader();
             let request = Append(Json(request));
-            return match net.as_ref().is_ok_and(|net| net.reaches(self.to, Heartbeat::LANE)) {
-                true => call(net, self.to, &Heartbeat(request), option.hard_ttl()).await,
-                false => call(net, self.to, &request, option.hard_ttl()).await,
-            };
+            if net.as_ref().is_ok_and(|net| net.reaches(self.to, Heartbeat::LANE)) {
+                return call(net, self.to, &Heartbeat(request), option.hard_ttl()).await;
+            }
+            return call(net, self.to, &request, option.hard_ttl()).await;
         };
+
         let extent = (request.vote, request.prev_log_id, last);
         let in_flight = match self.in_flight.take() {
             Some(in_flight) if in_flight.extent == extent => self.in_flight.insert(in_flight),
@@ -234,6 +249,7 @@ impl RaftNetwork<Types> for PeerClient {
                 self.in_flight.insert(InFlight { extent, answer })
             }
         };
+
         // If openraft cancels this future, the task stays in `self` for the retry.
         let answer = (&mut in_flight.answer).await;
         self.in_flight = None;

@@ -1,4 +1,13 @@
 //! Proposals: routes commands to the leader, retries them, and classifies their failures.
+//!
+//! A command is a change of the catalog, the cluster's metadata. Any node may propose one. [`Group::propose`]
+//! sends it to the leader, where [`Group::commit`] checks it and appends it to the Raft log. The proposer
+//! then waits until it has applied the entry itself, so that it reads its own change.
+//!
+//! An attempt that times out may still commit. Retries therefore carry the same id, which the state machine
+//! applies at most once. If a retry is refused after such an attempt, the proposer commits a *withdrawal* of
+//! the id. That returns the response of the earlier attempt if it took effect, and otherwise ensures that it
+//! never will.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -85,11 +94,14 @@ impl Group {
         let after = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
         let id = SubmissionId { nonce: random(), after };
         let mut submission = Submission::Once(id, command);
+
         let mut timeout = pin!(sleep(TIMEOUT));
         let mut backoff = RETRY;
+        // The leader that the last attempt was referred to.
         let mut hint = None;
         // The error of the first attempt that may have reached the log.
         let mut doubt: Option<Error> = None;
+        // The refusal that has led to a withdrawal.
         let mut refusal = None;
         loop {
             let mut leadership = self.leadership.clone();
@@ -106,7 +118,8 @@ impl Group {
                 // The leader may reject a retry because the first attempt took effect. A withdrawal through
                 // the log finds out.
                 Outcome::Refused(error) if doubt.is_some() && refusal.is_none() => {
-                    (submission, refusal) = (Submission::Withdrawal(id), Some(error));
+                    submission = Submission::Withdrawal(id);
+                    refusal = Some(error);
                     continue;
                 }
                 Outcome::Refused(error) => return Err(doubt.unwrap_or(error)),
@@ -116,6 +129,7 @@ impl Group {
                     error
                 }
             };
+
             tokio::select! {
                 biased;
                 () = &mut timeout => return Err(doubt.unwrap_or(why)),
@@ -141,13 +155,17 @@ impl Group {
         if let Err(fatal) = &self.raft.metrics().borrow().running_state {
             return Outcome::Refused(failed(fatal));
         }
+
         // Checked before sending: even the leader may be unable to decode a newer format.
-        if let Some(Err(error)) = submission.command().map(|command| self.catalog().check_format(command)) {
+        if let Some(command) = submission.command()
+            && let Err(error) = self.catalog().check_format(command)
+        {
             return Outcome::Refused(error);
         }
         if self.leads() {
             return self.commit(submission).await;
         }
+
         let no_leader = || {
             Error::unavailable("the control group has no leader at the moment").hint("try again in a moment")
         };
@@ -155,6 +173,7 @@ impl Group {
         let seen = self.seen();
         let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
         let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
+
         let needs_ping = submission.command().is_some_and(blames_silence);
         let proposal = Propose(Json(submission));
         let call = async {
@@ -165,6 +184,7 @@ impl Group {
             }
             net.call(to, &proposal, COMMIT_TIMEOUT + APPLY_TIMEOUT).await
         };
+
         // The connection to a paused or partitioned leader times out long after a new leader is elected.
         let answer = tokio::select! {
             answer = call => answer,
@@ -172,6 +192,7 @@ impl Group {
                 Err(Error::unavailable(format!("node {to} is no longer the leader of the control group")))
             }
         };
+
         match answer {
             Ok(Outcome::Elsewhere(leader, error)) => {
                 Outcome::Elsewhere(leader.filter(|leader| *leader != to), error)
@@ -211,12 +232,15 @@ impl Group {
                 Error::unavailable(format!("node {} is not the leader of the control group", self.me.id));
             return Outcome::Elsewhere(self.leader(), error);
         }
+
         if let Err(error) = check_size(&submission) {
             return Outcome::Refused(error);
         }
         if self.disk.space.is_full() {
             return Outcome::Refused(disk_space::full());
         }
+
+        // A withdrawal has no command to check.
         let Some(command) = submission.command() else { return self.write(submission).await };
         // A partitioned leader sees all other nodes as silent. If such a command reached their logs, the next
         // leader would commit it. So confirm the quorum first.
@@ -225,9 +249,11 @@ impl Group {
         {
             return Outcome::Elsewhere(None, error);
         }
+
         if let Command::DrainNode { node, .. } | Command::BeginRestart(Restart { node, .. }) = *command {
             return self.admit(&submission, |catalog| catalog.check_drain(node)).await;
         }
+
         if !is_metadata(command) {
             return self.write(submission).await;
         }
@@ -273,13 +299,16 @@ impl Group {
     }
 
     async fn confirmed_by_quorum(&self) -> Result<Arc<Catalog>> {
-        let mut attempts = 1..CONFIRMATIONS;
+        let mut attempts = 1;
         loop {
             match timeout(COMMIT_TIMEOUT, self.raft.ensure_linearizable()).await {
                 Ok(Ok(_)) => return Ok(self.catalog()),
                 Ok(Err(RaftError::Fatal(fatal))) => return Err(failed(fatal)),
                 Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))))
-                    if attempts.next().is_some() => {}
+                    if attempts < CONFIRMATIONS =>
+                {
+                    attempts += 1
+                }
                 Ok(Err(RaftError::APIError(error))) => {
                     let text = format!("no quorum of the control group confirms its leader: {error}");
                     return Err(Error::unavailable(text));
@@ -291,6 +320,7 @@ impl Group {
         }
     }
 
+    /// Appends a submission to the Raft log without further checks, and waits for its response.
     async fn write(&self, submission: Submission) -> Outcome {
         let written = tokio::select! {
             written = timeout(COMMIT_TIMEOUT, self.raft.client_write(submission)) => written,
@@ -299,6 +329,7 @@ impl Group {
                 return Outcome::Unknown(disk_space::full().hint(hint));
             }
         };
+
         // A command that has reached the log may still be committed after a loss of leadership.
         match written {
             Ok(Ok(written)) => Outcome::Applied {
@@ -337,7 +368,8 @@ fn blames_silence(command: &Command) -> bool {
     }
 }
 
-/// Whether the command changes resources of a kind that concerns data.
+/// Whether the command changes resources that concern data, such as maps and models. Only such commands pass
+/// the admission check, and must leave the disk reserve alone.
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::Apply(_) | Command::Delete { .. } => command.changes_data_resources(),

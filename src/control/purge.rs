@@ -1,8 +1,10 @@
-//! Purges of the control database (protocol rule 96). Its log has the SQL and the errors of jobs, and the
-//! hashes of erased entities.
+//! Removes the traces of erased data from the control database (protocol rule 96).
 //!
-//! The catalog has lost those when a purge is enforced. Each node then compacts its log into a snapshot, and
-//! rewrites its file.
+//! When a user erases an entity, old entries of the Raft log may still reveal it: they have the SQL and the
+//! errors of jobs, and the hashes of erased entities. A *purge* deletes such leftovers, and is identified by
+//! a catalog version. By the time the catalog marks a purge as enforced, the catalog itself no longer has
+//! them. Each node then compacts its log into a snapshot, and rewrites its file, in whose free pages deleted
+//! values would stay.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,11 +45,13 @@ pub(super) async fn follow(
     }
 }
 
+/// Compacts the log and rewrites the file, unless that was already done for this purge.
 async fn purge(raft: &Raft, disk: &Arc<Disk>, purge: CatalogVersion) -> Result<()> {
     let last = blocking(disk, |disk| disk.fact::<CatalogVersion>(Fact::Rewritten)).await.map_err(failed)?;
     if last >= Some(purge) {
         return Ok(());
     }
+
     compact(raft).await?;
     let rewritten = blocking(disk, move |disk| {
         disk.rewrite()?;
@@ -60,10 +64,12 @@ async fn purge(raft: &Raft, disk: &Arc<Disk>, purge: CatalogVersion) -> Result<(
 async fn compact(raft: &Raft) -> Result<()> {
     let committed = raft.with_raft_state(|state| state.committed).await.map_err(failed)?;
     let metrics = raft.metrics();
+
     while metrics.borrow().snapshot < committed {
         raft.trigger().snapshot().await.map_err(failed)?;
         sleep(POLL_INTERVAL).await;
     }
+
     while metrics.borrow().purged < committed {
         raft.trigger().purge_log(committed.unwrap_or_default().index).await.map_err(failed)?;
         sleep(POLL_INTERVAL).await;

@@ -40,8 +40,8 @@ pub(super) const HEARTBEAT_MS: u64 = 100;
 /// counts on neither side, so a shorter timeout would depose a leader that is only busy.
 const HEARTBEAT_TIMEOUT_MS: u64 = 250;
 
-/// A leader lease of 300 ms: two loaded cores can sustain that (see
-/// failure detection in the protocol document).
+/// The settings of openraft. Its leader lease is `election_timeout_max`, here 300 ms, which a node with two
+/// loaded cores can still sustain (see failure detection in the protocol document).
 ///
 /// With peers, the node's own [timer](super::election_timer) starts elections and sends heartbeats, instead
 /// of openraft's.
@@ -59,6 +59,7 @@ pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
         install_snapshot_timeout: SNAPSHOT_PART_MS,
         ..Config::default()
     };
+
     let config =
         config.validate().map_err(|error| Error::internal(format!("invalid Raft configuration: {error}")))?;
     Ok(Arc::new(config))

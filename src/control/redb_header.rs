@@ -14,21 +14,30 @@ use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_128;
 
 const MAGIC: &[u8] = b"redb\x1A\x0A\xA9\x0D\x0A";
+/// The offset of the byte that has the following two flags.
 const STATE: usize = 9;
+/// The flag that selects the primary slot.
 const SECOND_IS_PRIMARY: u8 = 1;
+/// The flag that says that the last commit had two phases. Without it, redb compares the slots itself.
 const IN_TWO_PHASES: u8 = 4;
 
 /// The size of one read. The file may be of any length.
 const PIECE_BYTES: usize = 4_096;
 const HEADER_BYTES: usize = 320;
+/// The offset of the two commit slots in the header.
 const SLOTS: usize = 64;
 const SLOT_BYTES: usize = 128;
+/// The offset of the transaction id in a slot.
 const TRANSACTION: usize = 104;
+/// The offset of the checksum in a slot. It covers all bytes before it.
 const SUM: usize = 112;
 
 /// Whether the file holds no database: it is empty or truncated, or its creation was interrupted.
 pub(super) fn is_blank(backend: &impl StorageBackend) -> io::Result<bool> {
-    read_header(backend)?.map_or(Ok(true), |header| is_unfinished(backend, &header))
+    match read_header(backend)? {
+        Some(header) => is_unfinished(backend, &header),
+        None => Ok(true),
+    }
 }
 
 /// Empties a file whose creation was interrupted, and makes redb choose the slot if the secondary one is
@@ -38,6 +47,7 @@ pub(super) fn repair(backend: &impl StorageBackend) -> io::Result<()> {
     if is_unfinished(backend, &header)? {
         return backend.set_len(0);
     }
+
     if header.starts_with(MAGIC) && secondary_is_newer(&header) {
         backend.write(STATE as u64, &[header[STATE] & !IN_TWO_PHASES])?;
         backend.sync_data()?;
@@ -50,6 +60,7 @@ fn read_header(backend: &impl StorageBackend) -> io::Result<Option<[u8; HEADER_B
     if backend.len()? < HEADER_BYTES as u64 {
         return Ok(None);
     }
+
     let mut header = [0; HEADER_BYTES];
     backend.read(0, &mut header)?;
     Ok(Some(header))
@@ -61,16 +72,17 @@ fn is_unfinished(backend: &impl StorageBackend, header: &[u8; HEADER_BYTES]) -> 
     if header[..MAGIC.len()].iter().any(|byte| *byte != 0) {
         return Ok(false);
     }
+
     let end = backend.len()?;
-    let mut at = HEADER_BYTES as u64;
+    let mut offset = HEADER_BYTES as u64;
     let mut piece = [0; PIECE_BYTES];
-    while at < end {
-        let piece = &mut piece[..PIECE_BYTES.min((end - at) as usize)];
-        backend.read(at, piece)?;
+    while offset < end {
+        let piece = &mut piece[..PIECE_BYTES.min((end - offset) as usize)];
+        backend.read(offset, piece)?;
         if piece.iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
-        at += piece.len() as u64;
+        offset += piece.len() as u64;
     }
     Ok(true)
 }
@@ -80,6 +92,7 @@ fn secondary_is_newer(header: &[u8; HEADER_BYTES]) -> bool {
     let (slots, _) = header[SLOTS..].as_chunks::<SLOT_BYTES>();
     let [first, second] = [0, 1].map(|slot| transaction(&slots[slot]));
     let (primary, secondary) = if state & SECOND_IS_PRIMARY == 0 { (first, second) } else { (second, first) };
+
     // If the primary slot has a bad checksum, redb reports the corruption itself.
     state & IN_TWO_PHASES != 0 && primary.is_some() && secondary > primary
 }

@@ -24,11 +24,12 @@ struct Small {
 }
 
 impl Small {
-    fn take(&self) -> io::Result<()> {
-        match self.is_full.load(Ordering::SeqCst) {
-            true => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
-            false => Ok(()),
+    /// Fails as a full disk does, while the flag is set.
+    fn check_space(&self) -> io::Result<()> {
+        if self.is_full.load(Ordering::SeqCst) {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"));
         }
+        Ok(())
     }
 }
 
@@ -42,7 +43,7 @@ impl StorageBackend for Small {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.take()?;
+        self.check_space()?;
         self.disk.set_len(len)
     }
 
@@ -51,7 +52,7 @@ impl StorageBackend for Small {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.take()?;
+        self.check_space()?;
         self.disk.write(offset, data)
     }
 }

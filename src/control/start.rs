@@ -1,4 +1,10 @@
 //! Startup of the control group: a node bootstraps a group, joins one, or rejoins its own.
+//!
+//! A node has started once the leader has recorded the start in the catalog, under a new *incarnation* (the
+//! number of that start). [`Group::enter`] polls until then, without a time limit. A node without a cluster
+//! adopts that of the first peer which has one, or else tries to bootstrap one. It then sends a [`Join`] to
+//! the leader, or to its peers in turn while it knows no leader. After each failed attempt it publishes what
+//! it is waiting for.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,13 +32,15 @@ const CATCH_UP_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before the first log message about a wait, and the interval of later ones.
 const FIRST_LOG_DELAY: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-const OUTDATED: &str = "Its replicas count as damaged, and are updated from other replicas. If there are none, \
-    `embergrid cluster status` shows the partitions as lost";
+const OUTDATED: &str = "Its replicas count as damaged, and are updated from other replicas. If there are \
+    none, `embergrid cluster status` shows the partitions as lost";
 
 /// The state of a node's attempts to join.
 #[derive(Default)]
 pub(super) struct Search {
+    /// This node's previous incarnation, as far as it is known.
     after: Incarnation,
+    /// The leader that the last response has named.
     leader: Option<NodeId>,
     /// The round-robin index of the node to ask if no leader is known.
     turn: usize,
@@ -42,6 +50,7 @@ pub(super) struct Search {
     pub(super) followed: u32,
     /// The number of timed polls for which the recipient of this node's promise was unreachable.
     pub(super) unseen: u32,
+    /// The reason why the last attempt has failed, as it follows "waiting for" in a message.
     pub(super) waits_for: String,
 }
 
@@ -51,11 +60,13 @@ impl Group {
         if self.net.is_none() {
             return self.enter_alone(options, is_founded).await;
         }
+
         // Skip pre-vote only if there are no other members: a sole voter's data directory may be an old copy
         // (rule 47).
         if is_founded && self.voters_and_nodes().await.1 == BTreeSet::from([self.me.id]) {
             self.elect_itself().await?;
         }
+
         let mut search = Search { after: self.last_start(), ..Search::default() };
         let mut reminder = Reminder::new();
         let mut leadership = self.leadership.clone();
@@ -64,10 +75,12 @@ impl Group {
             if let Some(started) = self.try_enter(options, &mut search).await? {
                 return Ok(started);
             }
+
             let problem = self.net.as_ref().and_then(Net::seed_problem).map(|problem| format!("; {problem}"));
             let waiting = format!("waiting for {}{}", search.waits_for, problem.unwrap_or_default());
             options.waiting.send_replace(waiting.clone());
-            let met = async {
+
+            let peers_changed = async {
                 match &mut seen {
                     Some(seen) => drop(seen.changed().await),
                     None => std::future::pending().await,
@@ -76,10 +89,11 @@ impl Group {
             search.is_timed = false;
             tokio::select! {
                 () = sleep(POLL_INTERVAL) => search.is_timed = true,
-                () = met => sleep(POLL_INTERVAL / 10).await,
+                () = peers_changed => sleep(POLL_INTERVAL / 10).await,
                 Ok(()) = leadership.changed() => {}
                 () = reminder.due() => tracing::info!("{waiting}"),
             }
+
             if self.raft.metrics().borrow().running_state.is_err() {
                 return Err(failed("its log cannot be used"));
             }
@@ -95,11 +109,12 @@ impl Group {
                 None => return self.try_bootstrap(options, search).await,
             }
         }
+
         self.dial(BTreeMap::new());
         let cluster = self.cluster();
         let cluster_peers: Vec<NodeId> =
             seen.iter().filter(|(_, of)| **of == cluster).map(|(node, _)| *node).collect();
-        let asked = if self.leads() {
+        let response = if self.leads() {
             self.record(self.join(search.after)).await
         } else {
             let known =
@@ -112,7 +127,8 @@ impl Group {
             };
             net.call(to, &self.join(search.after), JOIN_TIMEOUT).await
         };
-        match asked {
+
+        match response {
             Ok(Joined::Refused(error)) => Err(error),
             Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated }) => {
                 if is_outdated {
@@ -125,6 +141,7 @@ impl Group {
                 Ok(Some(Started { node: self.me.id, incarnation, new_generation }))
             }
             Ok(Joined::At(incarnation)) => {
+                // The catalog has another incarnation than this node assumed. Ask again at once.
                 search.after = incarnation;
                 Box::pin(self.try_enter(options, search)).await
             }
@@ -187,6 +204,7 @@ impl Group {
                 "give it the cluster's secret: EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE",
             ));
         }
+
         self.elect_itself().await?;
         match self.record(self.join(self.last_start())).await? {
             Joined::Recorded { incarnation, new_generation, .. } => {
@@ -222,6 +240,7 @@ impl Group {
             .map_err(|_| failed("the only voter did not become the leader in time"))?
             .map(drop)
             .map_err(failed)?;
+
         // A restarted leader may not have applied all the entries that it has acknowledged.
         self.confirmed().await.map(drop)
     }

@@ -1,4 +1,8 @@
 //! Start ids, by which the control group recognises an old copy of a data directory (protocol rule 47).
+//!
+//! Each start of a node has a random id, which is saved in the data directory and then recorded in the
+//! replicated catalog. A directory that was copied before the node's last start lacks that id. The leader
+//! notices this when the node joins, and treats the directory's replicas as damaged.
 
 use serde::{Deserialize, Serialize};
 

@@ -44,16 +44,19 @@ impl Survivor {
                     data_dir.display()
                 ))
             };
+
             // Opening would initialise a new node in any directory.
             if !data_dir::database(data_dir).exists() {
                 return Err(no_cluster());
             }
+
             let Opened { node, disk, machine, .. } = Opened::open(Some(data_dir.to_owned())).await?;
             let old = blocking(&disk, |disk| Ok(machine.catch_up(disk.entries(..)?))).await;
             let old = old.map_err(|fault| broken(fault, disk.file().as_deref()))?;
             if !old.catalog.is_founded() {
                 return Err(no_cluster());
             }
+
             let mut new = old.catalog.clone();
             new.regroup(node, random())?;
             Ok(Survivor { node, disk, old, new })
@@ -85,20 +88,23 @@ impl Survivor {
         let last = self.old.applied.unwrap_or_default();
         let voted = self.disk.fact::<Vote>(Fact::Vote)?.unwrap_or_default();
         let term = voted.leader_id.term.max(last.leader_id.term) + 1;
-        let at = LogId::new(CommittedLeaderId::new(term, me), last.index + 1);
+        let log_id = LogId::new(CommittedLeaderId::new(term, me), last.index + 1);
+
         let nodes = self.new.members().map(|member| (me, BasicNode::new(&member.node.peer_address)));
         let alone = Membership::new(vec![BTreeSet::from([me])], nodes.collect::<BTreeMap<_, _>>());
-        let membership = StoredMembership::new(Some(at), alone);
+        let membership = StoredMembership::new(Some(log_id), alone);
         let meta = SnapshotMeta {
-            last_log_id: Some(at),
+            last_log_id: Some(log_id),
             last_membership: membership.clone(),
-            snapshot_id: at.to_string(),
+            snapshot_id: log_id.to_string(),
         };
-        Batch { purge_to: Some(at.index), ..Batch::default() }
-            .fact(Fact::Snapshot, &State { applied: Some(at), membership, catalog: self.new, ..self.old })?
+
+        let state = State { applied: Some(log_id), membership, catalog: self.new, ..self.old };
+        Batch { purge_to: Some(log_id.index), ..Batch::default() }
+            .fact(Fact::Snapshot, &state)?
             .fact(Fact::SnapshotMeta, &meta)?
-            .fact(Fact::Purged, &at)?
-            .fact(Fact::Committed, &Some(at))?
+            .fact(Fact::Purged, &log_id)?
+            .fact(Fact::Committed, &Some(log_id))?
             .fact(Fact::Vote, &Vote::new(term, me))
     }
 }

@@ -7,12 +7,10 @@ use tokio::task::{JoinError, spawn_blocking};
 /// another node may then serve the request. Otherwise the task has panicked, and `failure` says what it has
 /// failed to do.
 pub fn task_error(failure: &str, error: &JoinError) -> Error {
-    match error.is_cancelled() {
-        true => Error::shutting_down(),
-        false => {
-            Error::internal(format!("{failure}: {error}")).hint("the node's log has more; please report it")
-        }
+    if error.is_cancelled() {
+        return Error::shutting_down();
     }
+    Error::internal(format!("{failure}: {error}")).hint("the node's log has more; please report it")
 }
 
 /// Runs `work` on a blocking thread. If it does not finish, the error is that of [`task_error`].

@@ -1,4 +1,9 @@
-//! The leader's reconciliation loop for the Raft membership. [`voters`] decides the changes.
+//! The leader's reconciliation loop for the Raft membership.
+//!
+//! Nodes join the control group as learners, without a vote. Every 200 ms, the leader rates each member of
+//! the cluster (its [`Standing`]: ready, behind, silent, dead or leaving), and [`voters::next`] decides on at
+//! most one change: a new set of voters, or the removal of a learner that the catalog does not list. This
+//! file collects the inputs of that decision, and carries it out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +37,7 @@ pub(super) async fn reconcile(group: Weak<Group>, dead_after: Duration) {
     // Counted in polls, so that the timeout stretches when this node itself is slow.
     let dead_polls = u32::try_from(dead_after.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX);
     let mut silent = Silence { dead_polls, polls: BTreeMap::new() };
+
     loop {
         ticks.tick().await;
         let Some(group) = group.upgrade() else { return };
@@ -39,6 +45,7 @@ pub(super) async fn reconcile(group: Weak<Group>, dead_after: Duration) {
             silent.polls.clear();
             continue;
         }
+
         let catalog = group.catalog();
         silent.poll(&catalog);
         if catalog.is_founded() {
@@ -49,11 +56,13 @@ pub(super) async fn reconcile(group: Weak<Group>, dead_after: Duration) {
 
 /// The number of consecutive polls at which each member was down.
 struct Silence {
+    /// The number of polls after which a member that is down counts as dead.
     dead_polls: u32,
     polls: BTreeMap<NodeId, u32>,
 }
 
 impl Silence {
+    /// Counts one more poll for each member that is down, and forgets the others.
     fn poll(&mut self, catalog: &Catalog) {
         let down = catalog.members().filter(|member| !member.is_up()).map(|member| member.node.id);
         self.polls = down
@@ -68,8 +77,10 @@ impl Silence {
 }
 
 impl Group {
+    /// Makes the next change of the membership, if one is due and no join is in progress.
     async fn reconcile(&self, silent: &Silence) {
         let Ok(_one_at_a_time) = self.membership.try_lock() else { return };
+
         // Read the catalog again under the lock: a member may have joined meanwhile.
         let catalog = self.catalog();
         let (configs, nodes) = self.voters_and_nodes().await;
@@ -78,6 +89,7 @@ impl Group {
         else {
             return;
         };
+
         let changed = match change {
             Change::Voters(voters) => {
                 let ids: BTreeSet<u64> = voters.iter().map(|node| node.0).collect();
@@ -92,6 +104,7 @@ impl Group {
                 timeout(CHANGE_TIMEOUT, self.raft.change_membership(forgotten, true)).await
             }
         };
+
         match changed {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::warn!("failed to change the voters: {error}"),
@@ -99,16 +112,19 @@ impl Group {
         }
     }
 
+    /// Rates every member of the cluster as a voter.
     fn standings(&self, catalog: &Catalog, silent: &Silence) -> BTreeMap<NodeId, Standing> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let last = metrics.last_log_index.unwrap_or_default();
         let seen = self.seen();
+
         let is_ready = |node: NodeId| {
             let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&node.0)?);
             let has_log = matched.is_some_and(|matched| matched.index.saturating_add(MAX_LAG) >= last);
             node == self.me.id || (has_log && seen.contains_key(&node))
         };
+
         let standing = |member: &Member| {
             let node = member.node.id;
             let heard = if self.is_leaving(catalog, member) {
@@ -122,6 +138,7 @@ impl Group {
             };
             silent.standing(node).unwrap_or(heard)
         };
+
         catalog.members().map(|member| (member.node.id, standing(member))).collect()
     }
 

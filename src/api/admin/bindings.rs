@@ -1,4 +1,9 @@
-//! Calls on the revisions of a binding: rollouts, comparisons and drift.
+//! The requests of the administrative calls on the revisions of a binding: rollouts, comparisons and drift.
+//!
+//! A *binding* scores the rows of a map with a model when they are written, and each of its definitions is a
+//! numbered *revision*. Beside the *stable* revision, a *candidate* can be tried: as a *shadow* it serves no
+//! row, and as a *canary* a share of them. `table.rs` gives each request its reply, its grants and its HTTP
+//! route.
 
 use embergrid_base::row::Parameters;
 use schemars::JsonSchema;

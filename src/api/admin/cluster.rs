@@ -1,4 +1,7 @@
-//! Calls on the cluster, its nodes and its partitions.
+//! The requests and replies of the administrative calls on the cluster, its nodes and its partitions.
+//!
+//! Most are an operator's tools for removing a node, or for recovering from a failure that the cluster cannot
+//! resolve without giving up data. `table.rs` gives each request its reply, its grants and its HTTP route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

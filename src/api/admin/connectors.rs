@@ -1,4 +1,8 @@
-//! Calls on sources and sinks. [`Apply`](super::Apply) creates them.
+//! The requests and replies of the administrative calls on connectors. [`Apply`](super::Apply) creates them.
+//!
+//! A connector is a *source*, which reads an external system into a map, or a *sink*, which writes a map's
+//! changes to one. A record that it has given up is kept as a *dead letter*. `table.rs` gives each request
+//! its reply, its grants and its HTTP route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
-//! Calls on jobs: long computations over the stored rows of a map.
+//! The requests of the administrative calls on jobs: long computations over the stored rows of a map.
+//!
+//! Each `Start` call returns a job that runs in the background, on the nodes that hold the rows. The other
+//! calls observe and control a job by its id. `table.rs` gives each request its reply, its grants and its
+//! HTTP route.
 
 use std::collections::BTreeMap;
 
@@ -177,5 +181,6 @@ pub struct CancelJob {
     pub job: u32,
 }
 
-/// The ids of a cluster and of one of its maps.
+/// The ids of a cluster and of one of its maps. Unlike the name, they tell a map from one that was created
+/// later in its place.
 pub type MapIdentity = (u64, u32);

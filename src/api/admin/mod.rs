@@ -90,7 +90,7 @@ pub enum Effect {
     Once,
 }
 
-/// The grants that a call takes on its subject.
+/// The grants (permissions) that the caller needs on the subject of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// None beyond a valid token.
@@ -109,9 +109,9 @@ pub enum Access {
     Binding(&'static [MapGrant]),
     /// All of these on the map of the job.
     Job(&'static [MapGrant]),
-    /// Those of each resource's kind, which the handler checks.
+    /// The grants depend on the kind of each resource. The handler checks them.
     ByKind,
-    /// Others, in words, which the handler checks.
+    /// The handler checks the grants itself. The text describes them for the reference.
     ByHandler(&'static str),
 }
 
@@ -140,6 +140,7 @@ impl fmt::Display for Access {
             MapGrant::Label => "label, or read and write",
             MapGrant::Rules => "admin (for rules alone, rules)",
         };
+
         match self {
             Access::Any => f.write_str("any"),
             Access::Monitor => f.write_str("monitor"),
@@ -147,7 +148,8 @@ impl fmt::Display for Access {
             Access::Deploy => f.write_str("deploy"),
             Access::Code => f.write_str("code"),
             Access::Map(grants) | Access::Binding(grants) | Access::Job(grants) => {
-                f.write_str(&Vec::from_iter(grants.iter().map(name)).join(" and "))
+                let names: Vec<_> = grants.iter().map(name).collect();
+                f.write_str(&names.join(" and "))
             }
             Access::ByKind => f.write_str("by kind"),
             Access::ByHandler(grants) => f.write_str(grants),

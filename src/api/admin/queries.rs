@@ -1,4 +1,5 @@
-//! Calls on running queries.
+//! The requests of the administrative calls that list and cancel running queries. `table.rs` gives each its
+//! reply, its grants and its HTTP route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

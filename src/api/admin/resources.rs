@@ -1,4 +1,9 @@
-//! Calls on resources of all kinds, and on the versions of models and processors.
+//! The requests and replies of the administrative calls on resources, and on the versions of models and
+//! processors.
+//!
+//! A *resource* is an object that users define, such as a map or a user. It has a kind, a name, a *spec* (its
+//! definition) and a *status* (what the cluster reports). The same four calls apply, get, list and delete all
+//! kinds. `table.rs` gives each request its reply, its grants and its HTTP route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -127,7 +132,7 @@ pub struct RemoveProcessor {
 }
 
 impl Apply {
-    /// An apply of one document, which errors call `place`.
+    /// A request that applies one document. `place` names the document in errors.
     pub fn document(place: &str, text: impl Into<String>) -> Self {
         Apply { documents: vec![Source { place: place.to_owned(), text: text.into() }], ..Apply::default() }
     }
@@ -139,6 +144,7 @@ impl Apply {
     }
 }
 
+/// Serializes bytes as a Base64 string, for `#[serde(with)]`.
 mod base64_text {
     use base64::{Engine, prelude::BASE64_STANDARD};
     use serde::{Deserialize, Deserializer, Serializer, de::Error};

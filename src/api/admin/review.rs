@@ -1,4 +1,8 @@
-//! The calls of an analyst: labels and drafts of rules.
+//! The requests and replies of the calls with which an analyst labels rows and drafts rules.
+//!
+//! A *label* is a column whose value becomes known after the row was scored, such as whether a payment was
+//! fraud. The *rules* of a binding turn a row and its scores into an outcome, such as `decline`. `table.rs`
+//! gives each request its reply, its grants and its HTTP route.
 
 use embergrid_base::row::Parameter;
 use schemars::JsonSchema;

@@ -1,4 +1,5 @@
-//! Calls on access tokens, the audit log, and the cluster's certificate authority (CA).
+//! The requests and replies of the administrative calls on access tokens, the audit log, and the cluster's
+//! certificate authority (CA). `table.rs` gives each request its reply, its grants and its HTTP route.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

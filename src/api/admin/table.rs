@@ -1,4 +1,9 @@
-//! The table of administrative calls.
+//! The table of administrative calls, from which nodes and clients derive routes, checks and retries.
+//!
+//! Each row names a request type and, in parentheses, the field that holds its *subject*: the name or id on
+//! which grants are checked, and which the audit log records. Then follow the reply type, the [`Effect`]
+//! (whether a client may repeat the call), the [`Access`] (the grants that it needs), and the HTTP status,
+//! method and path.
 
 use super::{Access::*, MapGrant::*, *};
 use crate::{
@@ -14,8 +19,12 @@ use crate::{
     resource::{Applied, Resource},
 };
 
+/// Implements [`AdminCall`] for the request of each row, and defines [`CALLS`] and `for_each_admin_call!`.
 macro_rules! calls {
-    ($($call:ident($($subject:ident)?) -> $reply:ty, $effect:ident, $access:expr, $status:literal $method:ident $path:literal;)*) => {
+    ($(
+        $call:ident($($subject:ident)?) -> $reply:ty, $effect:ident, $access:expr,
+        $status:literal $method:ident $path:literal;
+    )*) => {
         $(impl AdminCall for $call {
             type Reply = $reply;
             const INFO: CallInfo = CallInfo {

@@ -1,4 +1,6 @@
-//! Recent activity in the whole cluster: rates and the audit log.
+//! Recent activity in the whole cluster: the replies to the calls `GetRates` and `GetAudit`.
+//!
+//! The answering node merges the figures of all nodes. A node that is left out becomes a warning.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
 //! The comparison of two revisions of a binding on the same rows: live writes, or stored rows in a backtest.
+//!
+//! A *binding* scores the rows of a map with a model, and may decide on them by rules; a *revision* is one of
+//! its definitions. The calls `Compare` and `BacktestReport` return a [`Comparison`], by which a user judges
+//! a *candidate* revision before it replaces the *stable* one. The other types are the rows of its tables.
 
 use std::str::FromStr;
 

@@ -1,11 +1,16 @@
 //! Drift: the features, scores, decisions and labels of a binding, compared with reference data.
+//!
+//! A *binding* scores the rows of a map with a model. The call `Drift` returns a [`DriftReport`], which shows
+//! whether those rows still resemble the reference. Its main figures are the population stability index (PSI)
+//! and the *fold change*, the factor by which a share of the rows has grown or shrunk.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The PSI above which `EmbergridDrift` alerts.
 pub const MAJOR_PSI: f64 = 0.25;
-/// The fold change above which `EmbergridDrift` alerts: half of tenfold, so that noise does not hide that.
+/// The fold change above which `EmbergridDrift` alerts. It is half of ten, so that noise does not hide a
+/// tenfold change.
 pub const MAJOR_FOLD_CHANGE: f64 = 5.0;
 
 /// The drift of one binding.
@@ -34,15 +39,24 @@ impl DriftReport {
     /// The variables and shares whose PSI or fold change is above the threshold of the alert, each as
     /// `outcome decline`.
     pub fn drifted(&self) -> Vec<String> {
-        let variables = self.variables.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
-        let shares = self.shares.iter().map(|it| (it.kind, &it.name, it.psi, it.fold_change));
-        variables
-            .chain(shares)
-            .filter(|(_, _, psi, fold_change)| {
-                *psi > Some(MAJOR_PSI) || *fold_change > Some(MAJOR_FOLD_CHANGE)
-            })
-            .map(|(kind, name, ..)| format!("{} {name}", kind.name()))
-            .collect()
+        let is_major = |psi: Option<f64>, fold_change: Option<f64>| {
+            psi > Some(MAJOR_PSI) || fold_change > Some(MAJOR_FOLD_CHANGE)
+        };
+
+        let mut drifted = Vec::new();
+        for variable in &self.variables {
+            if is_major(variable.psi, variable.fold_change) {
+                let name = &variable.name;
+                drifted.push(format!("{} {name}", variable.kind.name()));
+            }
+        }
+        for share in &self.shares {
+            if is_major(share.psi, share.fold_change) {
+                let name = &share.name;
+                drifted.push(format!("{} {name}", share.kind.name()));
+            }
+        }
+        drifted
     }
 }
 

@@ -1,4 +1,8 @@
-//! The report of an erasure.
+//! The report of an erasure: the job that removes the data of some entities, such as a card, from a map.
+//!
+//! It removes their rows, their *window states* (the summaries behind rolling features) and the copies of
+//! their values in other rows. The report is part of the job's status, and also lists the places that the
+//! user must clean.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

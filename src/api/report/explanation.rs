@@ -1,4 +1,7 @@
 //! Explanations of scores: the contribution of each feature.
+//!
+//! The contributions are Shapley values: together with a base value, they add up to the model's output for a
+//! row. This file has only the form in which nodes return them, and clients print them.
 
 use std::fmt;
 

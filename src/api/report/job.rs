@@ -1,4 +1,7 @@
-//! The state and progress of jobs.
+//! The state and progress of jobs, which are long computations over the stored rows of a map.
+//!
+//! The calls that start, show or control a job all return a [`Job`]. It is one flat struct for all kinds of
+//! jobs, whose JSON omits most fields that do not apply to the kind.
 
 use std::fmt;
 

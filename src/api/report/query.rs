@@ -1,4 +1,4 @@
-//! The queries that are running.
+//! The queries that are running: the replies to the calls `ListQueries` and `CancelQuery`.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! The JSON that a binding's `[reasons]` stores in a row.
+//!
+//! A *binding* scores the rows of a map with a model. With that section, it also explains selected rows after
+//! the write, and stores the features that have moved the score most towards its *adverse* end, such as a
+//! high risk.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +22,25 @@ pub struct StoredReasons {
     /// The largest adverse contributions, strongest first: positive ones, or negative ones if low scores are
     /// adverse.
     pub reasons: Vec<Reason>,
-    /// Why the row cannot be explained.
+    /// The error, if the row could not be explained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl StoredReasons {
-    /// The JSON of stored reasons without the values of the features, which an error may quote too; none if
-    /// it is no such JSON.
+    /// Removes the values of the features from the JSON of stored reasons. An error is replaced too, because
+    /// it may quote them. Returns `None` if `json` is not a [`StoredReasons`].
     #[inline]
     pub fn without_values(json: &str) -> Option<String> {
         let mut stored: StoredReasons = serde_json::from_str(json).ok()?;
-        stored.reasons.iter_mut().for_each(|reason| reason.values.clear());
-        stored.error =
-            stored.error.map(|_| "the row could not be explained, and its inputs have changed since".into());
+
+        for reason in &mut stored.reasons {
+            reason.values.clear();
+        }
+        if let Some(error) = &mut stored.error {
+            *error = "the row could not be explained, and its inputs have changed since".into();
+        }
+
         serde_json::to_string(&stored).ok()
     }
 }

@@ -1,4 +1,7 @@
-//! The revisions of a binding.
+//! The history of a binding: the reply to the call `BindingRevisions`.
+//!
+//! A *binding* scores the rows of a map with a model. Every change of its spec or of its model's version
+//! makes a new, numbered *revision*. Rows name the revision that has scored them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

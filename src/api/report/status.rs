@@ -1,4 +1,9 @@
-//! The status of the cluster.
+//! The status of the cluster: the reply to the call `Status`, which `embergrid cluster status` prints.
+//!
+//! Rows are spread over *partitions*. Each has a *primary*, which takes its writes, *backups*, and perhaps
+//! *learners*, which are still being filled. The primary and the backups form the *in-sync set*, the replicas
+//! that have every committed entry. The *control group* is the Raft group that replicates the cluster's
+//! metadata.
 
 use std::collections::BTreeMap;
 

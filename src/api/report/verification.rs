@@ -1,4 +1,8 @@
-//! The report of `job verify`.
+//! The report of `job verify`, which checks the rolling features of a map.
+//!
+//! A *rolling feature* is an aggregate over the earlier events of a row's *entity*, such as a card. Writes
+//! read it from the entity's *window state*, a running summary. The job computes both again from the stored
+//! rows, and counts the values that differ.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The result of an apply.
+//! The result of an apply, the call that creates or changes resources, for one of its resources.
 
 use embergrid_types::AccessToken;
 use schemars::JsonSchema;
@@ -46,7 +46,8 @@ impl Outcome {
     }
 }
 
-/// An [`AccessToken`] does not implement `Serialize`, so that none is written by accident.
+/// Serializes the token of an [`Applied`] in clear text. An [`AccessToken`] does not implement `Serialize`
+/// itself, so that none is written by accident.
 mod revealed {
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 

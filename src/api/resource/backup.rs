@@ -1,4 +1,6 @@
-//! The kind `backup`.
+//! The resource kind `backup`: a schedule of backups, with its spec, its status and the checks of the spec.
+//!
+//! Backups go to a directory of a *connection*, the resource that names an external system and its secrets.
 
 use embergrid_types::{Result, check_name};
 use schemars::JsonSchema;
@@ -12,7 +14,7 @@ use super::{
     map::Checked,
 };
 
-/// The most complete backups that a schedule keeps.
+/// The maximum of `keep`, the number of complete backups that a schedule retains.
 const MAX_KEPT: u32 = 1_000;
 
 /// A schedule by which the cluster backs itself up. The first backup is taken at once.
@@ -69,13 +71,16 @@ impl BackupSpec {
     /// Checks everything that does not depend on the connection, and returns the times of the backups.
     pub fn check(&self) -> Checked<Cadence> {
         check_name("connection", &self.connection).map_err(SpecError::at("connection"))?;
+
         let is_name = |name: &str| {
             name.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=".contains(&byte))
         };
         let is_directory = |path: &str| is_text(path) && path.trim_end_matches('/').split('/').all(is_name);
-        let expected = "a relative directory such as `prod/nightly`, whose names have letters, digits, `-`, `_`, `.` and `=`";
+        let expected = "a relative directory such as `prod/nightly`, whose names have letters, digits, `-`, \
+                        `_`, `.` and `=`";
         expect("path", self.path.as_deref().is_none_or(is_directory), expected)?;
+
         expect("keep", (1..=MAX_KEPT).contains(&self.keep), "1 to 1,000 backups")?;
         Cadence::parse("", &self.every, self.at.as_deref())
     }

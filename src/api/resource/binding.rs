@@ -1,4 +1,8 @@
-//! The kind `binding`.
+//! The resource kind `binding`, which scores the rows of a map with a model when they are written.
+//!
+//! This file has the spec that users write, the status that the cluster reports, and the checks that need
+//! only the spec. Whether the map, the model and the columns exist is checked later, against the catalog (the
+//! cluster's metadata).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -125,10 +129,18 @@ impl BindingSpec {
                 error.hint(format!("it lies between 1 and {MAX_DEADLINE_MS}")),
             ));
         }
+
         self.check_model()?;
-        self.decision.as_ref().map_or(Ok(()), DecisionSpec::check)?;
-        self.reasons.as_ref().map_or(Ok(()), ReasonsSpec::check)?;
-        self.rollout.as_ref().map_or(Ok(()), |rollout| rollout.check(self.decision.as_ref()))?;
+        if let Some(decision) = &self.decision {
+            decision.check()?;
+        }
+        if let Some(reasons) = &self.reasons {
+            reasons.check()?;
+        }
+        if let Some(rollout) = &self.rollout {
+            rollout.check(self.decision.as_ref())?;
+        }
+
         let mut written = BTreeSet::new();
         match self.columns().find(|column| !written.insert(*column)) {
             Some(twice) => Err(SpecError::at("decision")(
@@ -140,19 +152,25 @@ impl BindingSpec {
         }
     }
 
+    /// Checks that a model has outputs, and that a binding without a model has nothing but a decision.
     fn check_model(&self) -> std::result::Result<(), SpecError> {
-        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty() || self.reasons.is_some();
-        match self.model {
-            Some(_) if self.outputs.is_empty() => {
-                Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
-                    "under [outputs] say which score column takes which output: `risk = \"probabilities.fraud\"`",
-                )))
-            }
-            None if is_for_model || self.decision.is_none() => Err(Error::invalid("the binding has no `model`")
-                .hint("write `model = \"name@alias\"`; only a binding with a [decision], and no features, outputs or reasons, needs none")
-                .into()),
-            _ => Ok(()),
+        if self.model.is_some() && self.outputs.is_empty() {
+            let error = Error::invalid("the binding stores no output").hint(
+                "under [outputs] say which score column takes which output: \
+                 `risk = \"probabilities.fraud\"`",
+            );
+            return Err(SpecError::at("outputs")(error));
         }
+
+        let is_for_model = !self.outputs.is_empty() || !self.features.is_empty() || self.reasons.is_some();
+        if self.model.is_none() && (is_for_model || self.decision.is_none()) {
+            let error = Error::invalid("the binding has no `model`").hint(
+                "write `model = \"name@alias\"`; only a binding with a [decision], and no features, outputs \
+                 or reasons, needs none",
+            );
+            return Err(error.into());
+        }
+        Ok(())
     }
 
     /// The name of its model.
@@ -239,6 +257,7 @@ impl FromStr for ModelReference {
         };
         let (name, target) = text.split_once('@').ok_or_else(refuse)?;
         check_name("model", name)?;
+
         let target = match target.parse::<u32>() {
             Ok(version) => Target::Version(version),
             Err(_) => {

@@ -1,4 +1,7 @@
 //! The times of a schedule, which specs give by the keys `every` and `at`.
+//!
+//! Scheduled backups and scheduled verifications of features share it. With `every = "12h"` and
+//! `at = "02:30"`, work is due at 02:30 and 14:30 UTC.
 
 use embergrid_base::row::duration;
 use embergrid_types::Timestamp;

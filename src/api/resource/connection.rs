@@ -1,4 +1,8 @@
-//! The kind `connection`.
+//! The resource kind `connection`: the address, the login and the permitted uses of an external system.
+//!
+//! Sources (which read into a map), sinks (which write a map's changes) and backup schedules refer to a
+//! connection by name. A spec never holds a password or a key, only the name of a [`Secret`]. This file has
+//! one struct for each type of system; `connector_check.rs` and `connection_scope.rs` validate them.
 
 use std::collections::BTreeMap;
 
@@ -40,10 +44,12 @@ impl Spec for ConnectionSpec {
             Postgres,
             S3,
         }
+
         #[derive(Deserialize)]
         struct Tag {
             r#type: Type,
         }
+
         let tag = Some("type");
         match declaration.deserialize::<Tag>(None)?.r#type {
             Type::Files => declaration.deserialize(tag).map(ConnectionSpec::Files),
@@ -316,14 +322,18 @@ impl ConnectionSpec {
         }
     }
 
-    /// Whether the splits of a source are spread over the nodes, unless it merges them.
+    /// Whether the splits of a source (here the partitions of a topic) are spread over the nodes, unless the
+    /// source merges them.
     pub fn spreads_splits(&self) -> bool {
         matches!(self, ConnectionSpec::Kafka(_))
     }
 
     /// The cargo feature that a node needs for it; none if every build has it.
     pub fn feature(&self) -> Option<&'static str> {
-        (!matches!(self, ConnectionSpec::Files(_) | ConnectionSpec::Mqtt(_))).then(|| self.type_name())
+        match self {
+            ConnectionSpec::Files(_) | ConnectionSpec::Mqtt(_) => None,
+            _ => Some(self.type_name()),
+        }
     }
 }
 

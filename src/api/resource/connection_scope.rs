@@ -1,5 +1,8 @@
 //! The scope of a connection: the kinds of connectors that it serves, and its allow-list of tables, topics or
 //! paths.
+//!
+//! A connection holds the login to an external system, and only operators may change it. Other users define
+//! the connectors (sources and sinks) that use it. The scope limits what those can reach with that login.
 
 use std::path::Path;
 
@@ -11,9 +14,11 @@ use super::{
     map::Checked,
 };
 
+/// The hint for a connector that is outside the scope of its connection.
 const WIDEN: &str = "use another connection, or have a user with the grant `operate` change this one";
 
 impl ConnectionSpec {
+    /// The connection's `serves`, and its allow-list if it has one.
     fn scope(&self) -> (Serves, Option<&[String]>) {
         match self {
             ConnectionSpec::Files(files) => (files.serves, files.paths.as_deref()),
@@ -36,9 +41,9 @@ impl ConnectionSpec {
 
     /// Checks the form of the allow-list.
     pub(super) fn check_allow_list(&self) -> Checked<()> {
-        let (Some(entries), key) = (self.scope().1, format!("{}s", self.location_key())) else {
-            return Ok(());
-        };
+        let Some(entries) = self.allow_list() else { return Ok(()) };
+        let key = format!("{}s", self.location_key());
+
         let is_directory = |entry: &String| {
             let mut names = entry.trim_end_matches('/').split('/');
             !entry.contains(['*', '?', '[']) && names.all(|name| !matches!(name, "" | "." | ".."))
@@ -57,6 +62,7 @@ impl ConnectionSpec {
     pub(super) fn check_scope(&self, kind: Serves, location: &str) -> Result<()> {
         let (serves, entries) = self.scope();
         let key = self.location_key();
+
         let refusal = match (serves, kind) {
             _ if serves == kind => None,
             (_, Serves::Backups) => {
@@ -70,6 +76,7 @@ impl ConnectionSpec {
         if let Some(refusal) = refusal {
             return Err(Error::invalid(format!("its connection {refusal}")).hint(WIDEN));
         }
+
         if entries.is_some_and(|entries| !entries.iter().any(|entry| self.covers(entry, location))) {
             let message = format!("`{}` is not among the `{key}s` of its connection", shown_name(location));
             return Err(Error::invalid(message).hint(WIDEN));
@@ -77,14 +84,20 @@ impl ConnectionSpec {
         Ok(())
     }
 
+    /// Whether an entry of the allow-list permits a topic, a table or a path.
     fn covers(&self, entry: &str, location: &str) -> bool {
-        let after = |wildcard: char| location.strip_prefix(entry.strip_suffix(wildcard)?);
-        entry == location
-            || match self {
-                ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => Path::new(location).starts_with(entry),
-                ConnectionSpec::Kafka(_) => after('*').is_some(),
-                ConnectionSpec::Mqtt(_) => after('#').is_some(),
-                ConnectionSpec::Postgres(_) => after('*').is_some_and(|rest| !rest.contains('.')),
-            }
+        if entry == location {
+            return true;
+        }
+
+        // The part of the location that a wildcard at the end of the entry stands for.
+        let matched_by = |wildcard: char| location.strip_prefix(entry.strip_suffix(wildcard)?);
+        match self {
+            ConnectionSpec::Files(_) | ConnectionSpec::S3(_) => Path::new(location).starts_with(entry),
+            ConnectionSpec::Kafka(_) => matched_by('*').is_some(),
+            ConnectionSpec::Mqtt(_) => matched_by('#').is_some(),
+            // The wildcard stays within one schema: `pay*` does not permit `payroll.salaries`.
+            ConnectionSpec::Postgres(_) => matched_by('*').is_some_and(|rest| !rest.contains('.')),
+        }
     }
 }

@@ -1,4 +1,9 @@
-//! The status that sources and sinks share.
+//! The status that sources and sinks share, and the actions by which users change their state.
+//!
+//! Both are *connectors*: a source reads an external system into a map, and a sink writes a map's changes to
+//! one. A *split* is an ordered part of a source's input, such as a file, and a *dead letter* is a record
+//! that a connector has given up. The status begins with what the cluster's metadata says, and the tasks on
+//! the nodes add their counts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

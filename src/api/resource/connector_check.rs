@@ -1,6 +1,11 @@
 //! Validation of connections, sources and sinks: each spec by itself, and a connector against the type of its
 //! connection.
 //!
+//! A connection describes an external system. A connector uses one: a source reads from it into a map, and a
+//! sink writes a map's changes to it. Most checks are calls of [`expect`] (a value must have some form) or
+//! [`needs`] (a key requires another setting), whose errors carry the key, so that the parser can name its
+//! line.
+//!
 //! An error never quotes a host, a URL or the name of a secret, where a password may have been written by
 //! mistake.
 
@@ -25,12 +30,14 @@ impl ConnectionSpec {
     /// Checks ranges and combinations of keys. Kafka's `options` are checked when a node connects.
     pub fn check(&self) -> Checked<()> {
         self.check_allow_list()?;
+
         let holds_files = matches!(self, ConnectionSpec::Files(_) | ConnectionSpec::S3(_));
         expect(
             "serves",
             holds_files || !self.serves_backups(),
             "`sources`, `sinks` or `both`: only `files` and `s3` hold backups",
         )?;
+
         match self {
             ConnectionSpec::Files(files) => check_files(files),
             ConnectionSpec::Kafka(kafka) => check_kafka(kafka),
@@ -76,6 +83,7 @@ impl ConnectionSpec {
         }
     }
 
+    /// The error for something that this type of connection does not support.
     fn unfit(&self, what: &str) -> Error {
         Error::invalid(format!("a connection of the type `{}` does not support {what}", self.type_name()))
     }
@@ -84,6 +92,7 @@ impl ConnectionSpec {
         if is_given { Err(self.unfit(&format!("`{key}`")).hint("leave it out")) } else { Ok(()) }
     }
 
+    /// Checks that a connector names its data by the right one of the three keys, and that a topic is valid.
     fn check_location(&self, [topic, table, path]: [&Option<String>; 3]) -> Result<()> {
         let wanted = self.location_key();
         for (key, value) in [("topic", topic), ("table", table), ("path", path)] {
@@ -91,6 +100,7 @@ impl ConnectionSpec {
                 return Err(self.unfit(&format!("`{key}`")).hint(format!("write `{wanted}` instead")));
             }
         }
+
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         match (self, topic) {
             (ConnectionSpec::Kafka(_), Some(topic))
@@ -128,15 +138,17 @@ fn check_files(FilesConnection { directory, node, shared, .. }: &FilesConnection
 
 fn check_kafka(kafka: &KafkaConnection) -> Checked<()> {
     expect("brokers", !kafka.brokers.is_empty(), "at least one broker")?;
-    for (at, broker) in kafka.brokers.iter().enumerate() {
+    for (index, broker) in kafka.brokers.iter().enumerate() {
         let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
         let fits = broker.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && is_port(port));
-        expect(&format!("brokers.{at}"), fits, "`host:port`, without a scheme or credentials")?;
+        expect(&format!("brokers.{index}"), fits, "`host:port`, without a scheme or credentials")?;
     }
+
     let token_url = kafka.sasl.as_ref().and_then(|sasl| sasl.token_url.as_deref());
     let may_use_https = token_url.is_some() || kafka.schema_registry.is_some();
     needs("ca", kafka.ca.is_some(), "`tls = true`", kafka.tls || may_use_https)?;
     check_certificates(kafka.tls, [&kafka.ca, &kafka.cert, &kafka.key])?;
+
     if let Some(sasl) = &kafka.sasl {
         const OAUTH: &str = "the mechanism `OAUTHBEARER`";
         let is_oauth = sasl.mechanism == SaslMechanism::OauthBearer;
@@ -147,6 +159,7 @@ fn check_kafka(kafka: &KafkaConnection) -> Checked<()> {
         expect("sasl.token_url", !is_oauth || token_url.is_some(), "the URL of the token endpoint")?;
         check_url("sasl.token_url", token_url)?;
     }
+
     if let Some(registry) = &kafka.schema_registry {
         check_url("schema_registry.url", Some(&registry.url))?;
         check_secret("schema_registry.password", registry.password.as_ref())?;
@@ -163,6 +176,7 @@ fn check_s3(s3: &S3Connection) -> Checked<()> {
     )?;
     expect("region", s3.region.as_deref().is_none_or(is_host), "a region such as `eu-west-1`")?;
     check_url("endpoint", s3.endpoint.as_deref())?;
+
     let has_id = s3.access_key_id.is_some();
     let has_secret = s3.secret_access_key.is_some();
     needs("access_key_id", has_id, "`secret_access_key`", has_secret)?;
@@ -203,6 +217,7 @@ impl SourceSpec {
     /// expressions.
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
+
         let is = |encoding| self.encoding == Some(encoding);
         for (key, is_given, encoding, setting) in [
             ("pattern", self.pattern.is_some(), Encoding::Text, "`encoding = \"text\"`"),
@@ -214,8 +229,10 @@ impl SourceSpec {
                 return Err(SpecError::at("encoding")(Error::invalid(format!("{setting} needs `{key}`"))));
             }
         }
+
         needs("publication", self.publication.is_some(), "`table`", self.table.is_some())?;
         expect("publication", self.publication.as_deref().is_none_or(is_text), "the name of a publication")?;
+
         let has_trees = matches!(self.encoding.unwrap_or_default(), Encoding::Json | Encoding::Avro);
         needs("envelope", self.envelope.is_some(), "the encoding `json` or `avro`", has_trees)?;
         needs("header", self.header.is_some(), "`encoding = \"csv\"`", is(Encoding::Csv))?;
@@ -225,6 +242,7 @@ impl SourceSpec {
             self.descriptor.as_deref().is_none_or(is_absolute),
             "an absolute path without `..`",
         )?;
+
         let puts = self.write == WriteMode::Put;
         let is_by_time = self.order == Order::Time;
         needs("order", !is_by_time, "`write = \"put\"`", puts)?;
@@ -235,9 +253,11 @@ impl SourceSpec {
             puts && is_by_time,
         )?;
         self.idle_wait_ms().map_err(SpecError::at("idle_wait"))?;
+
         needs("label_delay", self.label_delay.is_some(), "`table` or `envelope`", self.follows_table())?;
         let label_delay_ms = self.label_delay_ms().map_err(SpecError::at("label_delay"))?;
         expect("label_delay", label_delay_ms != Some(0), "a positive length of time")?;
+
         needs("delete_label", self.delete_label.is_some(), "`write = \"put\"`", puts)?;
         needs(
             "delete_label",
@@ -245,15 +265,19 @@ impl SourceSpec {
             "`table`, `envelope` or `tombstones = \"remove\"`",
             self.has_deletes(),
         )?;
+
         needs("set", self.set.is_some(), "`write = \"update\"`", self.write == WriteMode::Update)?;
         expect("set", self.set.as_ref().is_none_or(|names| !names.is_empty()), "at least one column")?;
-        if let Some((_, format @ ("parquet" | "csv"))) =
-            self.path.as_deref().and_then(|path| path.rsplit_once('.'))
+
+        let extension =
+            self.path.as_deref().and_then(|path| path.rsplit_once('.')).map(|(_, extension)| extension);
+        if let Some(format @ ("parquet" | "csv")) = extension
             && self.encoding.is_none()
         {
             let error = Error::invalid("these files would be read as JSON");
             return Err(SpecError::at("path")(error.hint(format!("add `encoding = \"{format}\"`"))));
         }
+
         expect("max_rate", self.max_rate != Some(0), "at least 1 record a second")
     }
 
@@ -265,15 +289,18 @@ impl SourceSpec {
         connection.check_location([&self.topic, &self.table, &self.path])?;
         connection.check_scope(Serves::Sources, self.location())?;
         connection.check_start(self.start)?;
+
         let is_kafka = matches!(connection, ConnectionSpec::Kafka(_));
         connection.refuse_if(!is_kafka && self.tombstones != Tombstones::Ignore, "tombstones")?;
         connection.refuse_if(!is_kafka && self.key_encoding.is_some(), "key_encoding")?;
         connection.refuse_if(self.table.is_some() && self.envelope.is_some(), "envelope")?;
+
         let has_avro = self.encoding == Some(Encoding::Avro) || self.key_encoding == Some(KeyEncoding::Avro);
         let has_messages = is_kafka || matches!(connection, ConnectionSpec::Mqtt(_));
         let has_one_split = matches!(connection, ConnectionSpec::Mqtt(_) | ConnectionSpec::Postgres(_));
         connection.refuse_if(has_one_split && self.order != Order::Time, "order")?;
         connection.refuse_if(has_one_split && self.idle_wait.is_some(), "idle_wait")?;
+
         let unfit = |name: &str| Err(connection.unfit(&format!("the encoding `{name}`")));
         match (self.encoding, connection) {
             (Some(_), ConnectionSpec::Postgres(_)) => connection.refuse_if(true, "encoding"),
@@ -297,9 +324,10 @@ impl SinkSpec {
     pub fn check(&self) -> Checked<()> {
         check_connector(&self.connection, &self.map, [&self.topic, &self.table, &self.path])?;
         if let Some(key) = &self.key {
-            let is_distinct = || key.iter().enumerate().all(|(at, name)| !key[..at].contains(name));
+            let is_distinct = || key.iter().enumerate().all(|(index, name)| !key[..index].contains(name));
             expect("key", (1..=32).contains(&key.len()) && is_distinct(), "1 to 32 different columns")?;
         }
+
         let max_age_ms = self.max_age_ms().map_err(SpecError::at("max_age"))?;
         expect("max_age", max_age_ms > 0, "a positive length of time")
     }
@@ -314,8 +342,10 @@ impl SinkSpec {
                 .unfit("sinks")
                 .hint("sinks write to `kafka`, `postgres`, `files` and `s3`"));
         }
+
         connection.check_location([&self.topic, &self.table, &self.path])?;
         connection.check_scope(Serves::Sinks, self.location())?;
+
         let is_kafka = matches!(connection, ConnectionSpec::Kafka(_));
         connection.refuse_if(!is_kafka && self.delivery != Delivery::ExactlyOnce, "delivery")?;
         connection.refuse_if(self.path.is_some() && self.key.is_some(), "key")?;
@@ -323,9 +353,11 @@ impl SinkSpec {
     }
 }
 
+/// Checks the keys that sources and sinks share: the connection, the map, and one topic, table or path.
 fn check_connector(connection: &str, map: &str, [topic, table, path]: [&Option<String>; 3]) -> Checked<()> {
     check_name("connection", connection).map_err(SpecError::at("connection"))?;
     check_name("map", map).map_err(SpecError::at("map"))?;
+
     let keys = [("topic", topic), ("table", table), ("path", path)];
     let mut given = keys.into_iter().filter_map(|(key, value)| Some((key, value.as_deref()?)));
     let (Some((key, location)), None) = (given.next(), given.next()) else {
@@ -334,9 +366,11 @@ fn check_connector(connection: &str, map: &str, [topic, table, path]: [&Option<S
             .into());
     };
     expect(key, is_text(location), "1 to 1,024 bytes without control characters")?;
+
     let is_reserved = table.as_deref().is_some_and(is_checkpoint_table)
         || topic.as_deref().is_some_and(is_checkpoint_topic);
     expect(key, !is_reserved, &format!("a {key} other than those in which sinks keep their checkpoints"))?;
+
     let stays_inside = |path: &str| !path.starts_with('/') && !has_parent_step(path);
     expect(
         "path",
@@ -349,13 +383,15 @@ fn is_checkpoint_table(table: &str) -> bool {
     matches!(table.rsplit('.').next(), Some("embergrid_sinks" | "embergrid_sink_marks"))
 }
 
-/// Whether it is `embergrid_CLUSTER_ID`, of any cluster. For Kafka, names collide if they differ only in `.`
-/// and `_`.
+/// Whether a topic has the form `embergrid_CLUSTER_ID`, in which a sink of any cluster keeps its checkpoints.
+/// For Kafka, names collide if they differ only in `.` and `_`.
 fn is_checkpoint_topic(topic: &str) -> bool {
     let is_cluster = |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    matches!(Vec::from_iter(topic.split(['_', '.']))[..], ["embergrid", cluster, _] if is_cluster(cluster))
+    let parts: Vec<&str> = topic.split(['_', '.']).collect();
+    matches!(parts[..], ["embergrid", cluster, _] if is_cluster(cluster))
 }
 
+/// Whether a text has 1 to 1,024 bytes, and no control characters.
 pub(super) fn is_text(text: &str) -> bool {
     (1..=MAX_LOCATION_BYTES).contains(&text.len()) && !text.contains(char::is_control)
 }
@@ -372,7 +408,7 @@ fn has_parent_step(path: &str) -> bool {
     path.split('/').any(|step| step == "..")
 }
 
-/// Blames the value at `key` unless it fits.
+/// Fails with an error at `key`, which says what was `expected`, unless the value `fits`.
 pub(super) fn expect(key: &str, fits: bool, expected: &str) -> Checked<()> {
     if fits {
         return Ok(());
@@ -380,7 +416,7 @@ pub(super) fn expect(key: &str, fits: bool, expected: &str) -> Checked<()> {
     Err(SpecError::at(key)(Error::invalid(format!("`{key}`: expected {expected}"))))
 }
 
-/// Blames a key that is given without the setting that it depends on.
+/// Fails with an error at `key` if that key is given without the `other` setting, on which it depends.
 fn needs(key: &str, is_given: bool, other: &str, has_other: bool) -> Checked<()> {
     if !is_given || has_other {
         return Ok(());

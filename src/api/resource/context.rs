@@ -1,4 +1,12 @@
 //! The table `context` and the list `computed` of a map's spec.
+//!
+//! Both add columns that the grid fills when a row is written. The *context* is read from other partitions,
+//! in *sections*: the windows of another entity (such as a payment's merchant), or a lookup in another map. A
+//! computed column is an expression over the row itself. A column that a later spec leaves out is *retired*:
+//! stored rows keep its values.
+//!
+//! `check` validates the specs, and turns them into the [`Enrichment`] that the cluster stores.
+//! `ContextSpec::of` and `ComputedSpec::all` convert that back.
 
 use std::collections::BTreeSet;
 
@@ -96,6 +104,11 @@ pub struct ComputedSpec {
 impl ContextSpec {
     /// The spec of the sections that are not retired; `None` if it would have only defaults.
     pub(super) fn of(enrichment: &Enrichment) -> Option<ContextSpec> {
+        let deadline_ms = enrichment.deadline_ms;
+        if enrichment.active().next().is_none() && deadline_ms == DEFAULT_DEADLINE_MS {
+            return None;
+        }
+
         let windows = |windows: &Windows| WindowsSpec {
             entity: windows.entity.clone(),
             read_by: windows.read_by.clone(),
@@ -109,8 +122,7 @@ impl ContextSpec {
             columns: lookup.columns.clone(),
             is_static: lookup.is_static,
         };
-        let deadline_ms = enrichment.deadline_ms;
-        (enrichment.active().next().is_some() || deadline_ms != DEFAULT_DEADLINE_MS).then(|| ContextSpec {
+        Some(ContextSpec {
             deadline_ms,
             windows: enrichment.windows().map(windows).collect(),
             lookups: enrichment.lookups().map(lookup).collect(),
@@ -146,24 +158,25 @@ pub(super) fn check(
         features: Vec::new(),
         enrichment: Enrichment { labels: labels.collect(), ..Enrichment::default() },
     };
+
     if let Some(context) = &spec.context {
         checker.add_context(context)?;
     }
-    for (at, computed) in spec.computed.iter().enumerate() {
+    for (index, computed) in spec.computed.iter().enumerate() {
         checker
             .add_computed(computed)
             .map_err(|error| error.within(format_args!("computed column `{}`", shown_name(&computed.name))))
-            .map_err(SpecError::at(format!("computed.{at}")))?;
+            .map_err(SpecError::at(format!("computed.{index}")))?;
     }
     Ok(checker.enrichment)
 }
 
-/// Builds an [`Enrichment`]. It checks each limit before it copies anything, because a spec is checked before
-/// the caller's grants.
+/// Builds an [`Enrichment`]. It checks each limit before it copies anything: a spec is checked before the
+/// caller's grants are, so any user could otherwise make a node allocate much memory.
 struct Checker<'a> {
     map: &'a str,
     schema: &'a Schema,
-    /// The `keep` of the map; none without `[rolling]`.
+    /// The map's `rolling.keep`, the number of events that a window holds exactly; none without `[rolling]`.
     keep: Option<u32>,
     /// The names of the key and of all columns so far.
     names: BTreeSet<String>,
@@ -177,30 +190,34 @@ impl Checker<'_> {
         self.enrichment.deadline_ms =
             check_deadline(context.deadline_ms).map_err(SpecError::at("context.deadline_ms"))?;
         check_sections(context.windows.len() + context.lookups.len()).map_err(SpecError::at("context"))?;
-        for (at, spec) in context.windows.iter().enumerate() {
-            let windows = self.windows(spec, &format!("context.windows.{at}"))?;
+
+        for (index, spec) in context.windows.iter().enumerate() {
+            let windows = self.windows(spec, &format!("context.windows.{index}"))?;
             self.enrichment.sections.push(Section::Windows(windows));
         }
-        for (at, spec) in context.lookups.iter().enumerate() {
+
+        for (index, spec) in context.lookups.iter().enumerate() {
             let lookup = self
                 .lookup(spec)
                 .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&spec.name))))
-                .map_err(SpecError::at(format!("context.lookups.{at}")))?;
+                .map_err(SpecError::at(format!("context.lookups.{index}")))?;
             self.enrichment.sections.push(Section::Lookup(lookup));
         }
         Ok(())
     }
 
+    /// Checks a section of windows with its features. `path` is its place in the spec, for errors.
     fn windows(&mut self, spec: &WindowsSpec, path: &str) -> Checked<Windows> {
         let section = self
             .section(spec)
             .map_err(|error| error.within(format_args!("windows of `{}`", shown_name(&spec.entity))))
             .map_err(SpecError::at(path))?;
+
         let first = self.features.len();
-        for (at, feature) in spec.features.iter().enumerate() {
+        for (index, feature) in spec.features.iter().enumerate() {
             self.add_feature(feature)
                 .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&feature.name))))
-                .map_err(SpecError::at(format!("{path}.features.{at}")))?;
+                .map_err(SpecError::at(format!("{path}.features.{index}")))?;
         }
         Ok(Windows { features: self.features[first..].to_vec(), ..section })
     }
@@ -208,7 +225,9 @@ impl Checker<'_> {
     /// Checks a section, and returns it without its features.
     fn section(&self, spec: &WindowsSpec) -> Result<Windows> {
         check_expression_length(&spec.entity)?;
-        spec.read_by.as_deref().map_or(Ok(()), check_expression_length)?;
+        if let Some(read_by) = &spec.read_by {
+            check_expression_length(read_by)?;
+        }
         if self.keep.is_none() {
             return Err(Error::invalid("the map has no [rolling] table, which names the event time")
                 .hint("add [rolling] with `entity` and `time`; it needs no features"));
@@ -216,7 +235,10 @@ impl Checker<'_> {
         if spec.features.is_empty() {
             return Err(Error::invalid("`features` is empty").hint("add a feature, or leave the section out"));
         }
-        spec.on.as_deref().map_or(Ok(()), |on| self.check_on(on))?;
+        if let Some(on) = &spec.on {
+            self.check_on(on)?;
+        }
+
         let section = Windows {
             entity: spec.entity.clone(),
             read_by: spec.read_by.clone().filter(|key| *key != spec.entity),
@@ -247,7 +269,11 @@ impl Checker<'_> {
             "features in its context",
             &mut self.features,
         )?;
-        self.features[first..].iter().try_for_each(|feature| claim(&mut self.names, &feature.name))
+
+        for feature in &self.features[first..] {
+            claim(&mut self.names, &feature.name)?;
+        }
+        Ok(())
     }
 
     fn lookup(&mut self, spec: &LookupSpec) -> Result<Lookup> {
@@ -257,6 +283,7 @@ impl Checker<'_> {
             return Err(Error::invalid("a map cannot look itself up").hint("name another map"));
         }
         check_expression_length(&spec.key)?;
+
         let mut lookup = Lookup {
             name: spec.name.clone(),
             map: spec.map.clone(),
@@ -280,6 +307,7 @@ impl Checker<'_> {
         }
         claim(&mut self.names, &spec.name)?;
         check_expression_length(&spec.expr)?;
+
         let computed = Computed {
             name: spec.name.clone(),
             expression: spec.expr.clone(),
@@ -293,6 +321,7 @@ impl Checker<'_> {
 
 /// Adds the name of a derived column to those that are in use.
 fn claim(names: &mut BTreeSet<String>, name: &str) -> Result<()> {
+    // Only the name is checked here, so any type will do.
     check_column(&Column::new(name, Kind::I64))?;
     if names.len() > MAX_COLUMNS {
         return Err(Error::invalid(format!("a map has at most {MAX_COLUMNS} columns")));

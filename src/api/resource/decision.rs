@@ -1,4 +1,8 @@
-//! The section `[decision]` of a binding.
+//! The section `[decision]` of a binding: its spec, and the checks that need only the spec.
+//!
+//! A binding scores the rows of a map when they are written. With this section it also gives each write an
+//! outcome, such as `decline`, by the first of its rules that is true. A row can store that rule as
+//! `NAME@REVISION`.
 
 use std::{collections::BTreeSet, iter};
 
@@ -12,9 +16,9 @@ use super::SpecError;
 pub const MAX_RULES: usize = 256;
 /// The longest outcome, in bytes.
 pub const MAX_OUTCOME_BYTES: usize = 256;
-/// Stands for the rule of a decision that no rule has made.
+/// The name that a row stores in place of a rule's if no rule was true.
 pub const OTHERWISE: &str = "otherwise";
-/// Ends the rule of a decision that is the fallback.
+/// The suffix of a stored rule if the outcome is the fallback, as in `high@7:fallback`.
 pub const FALLBACK_SUFFIX: &str = ":fallback";
 
 /// Rules that turn a row and its scores into an outcome, which commits with the row.
@@ -66,17 +70,19 @@ impl DecisionSpec {
             let error = Error::invalid(format!("the decision has {} rules", self.rules.len()));
             return Err(SpecError::at("decision.rules")(error.hint(format!("it needs 1 to {MAX_RULES}"))));
         }
+
         let mut names = BTreeSet::new();
-        for (at, rule) in self.rules.iter().enumerate() {
-            rule.check(&mut names).map_err(SpecError::at(format!("decision.rules.{at}")))?;
+        for (index, rule) in self.rules.iter().enumerate() {
+            rule.check(&mut names).map_err(SpecError::at(format!("decision.rules.{index}")))?;
         }
+
         check_outcome(&self.otherwise).map_err(SpecError::at("decision.otherwise"))?;
         check_outcome(&self.fallback).map_err(SpecError::at("decision.fallback"))
     }
 }
 
 impl RuleSpec {
-    /// `earlier` has the names of the rules before it, and gains its own.
+    /// Checks a rule. `earlier` has the names of the rules before it, and gains this one's.
     fn check<'a>(&'a self, earlier: &mut BTreeSet<&'a str>) -> Result<(), Error> {
         check_name("rule", &self.name)?;
         if self.name == OTHERWISE {

@@ -1,4 +1,6 @@
-//! The structural diff of two specs.
+//! The structural diff of two specs (definitions of a resource), which an apply shows to the user.
+//!
+//! Each spec is flattened into lines such as `rolling.keep = 64`, and the two sets of lines are compared.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +15,7 @@ use super::{Json, tree::Tree};
 pub fn diff(before: Option<&Json>, after: &Json) -> Result<Vec<String>> {
     let before = before.map(leaves).transpose()?.unwrap_or_default();
     let after = leaves(after)?;
+
     let only = |sign: char, lines: &[String], others: &[String]| -> Vec<String> {
         let others: BTreeSet<&String> = others.iter().collect();
         lines.iter().filter(|line| !others.contains(line)).map(|line| format!("{sign} {line}")).collect()
@@ -20,6 +23,7 @@ pub fn diff(before: Option<&Json>, after: &Json) -> Result<Vec<String>> {
     Ok([only('-', &before, &after), only('+', &after, &before)].concat())
 }
 
+/// Flattens a spec into one line for each scalar, and for each element of an array.
 fn leaves(spec: &Json) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     flatten("", &spec.parse()?, &mut lines);

@@ -1,5 +1,6 @@
-//! The expressions in specs. They read the rows of a map, so defining or seeing one takes the grant `read` on
-//! it.
+//! Withholds the SQL expressions in a spec from a user who may see the resource, but not the rows of its map.
+//!
+//! Expressions read those rows, so defining or seeing one takes the grant `read` on the map.
 
 use super::{binding::BindingSpec, feature::FeatureSpec, map::MapSpec, sink::SinkSpec};
 
@@ -7,10 +8,12 @@ use super::{binding::BindingSpec, feature::FeatureSpec, map::MapSpec, sink::Sink
 /// fails.
 const WITHHELD: &str = "<withheld>";
 
+/// Replaces each expression with the placeholder. Returns whether there were any.
 fn withhold<'a>(expressions: impl IntoIterator<Item = &'a mut String>) -> bool {
     let mut has_any = false;
     for expression in expressions {
-        (*expression, has_any) = (WITHHELD.to_owned(), true);
+        *expression = WITHHELD.to_owned();
+        has_any = true;
     }
     has_any
 }
@@ -22,25 +25,32 @@ fn of_features(features: &mut [FeatureSpec]) -> impl Iterator<Item = &mut String
 impl MapSpec {
     /// Replaces its expressions with a placeholder. Returns whether it had any.
     pub fn withhold_expressions(&mut self) -> bool {
-        let mut all = Vec::from_iter(self.computed.iter_mut().map(|column| &mut column.expr));
-        all.extend(self.rolling.iter_mut().flat_map(|rolling| of_features(&mut rolling.features)));
+        let mut all: Vec<_> = self.computed.iter_mut().map(|column| &mut column.expr).collect();
+        if let Some(rolling) = &mut self.rolling {
+            all.extend(of_features(&mut rolling.features));
+        }
         if let Some(context) = &mut self.context {
             all.extend(context.lookups.iter_mut().map(|lookup| &mut lookup.key));
             for windows in &mut context.windows {
                 all.push(&mut windows.entity);
-                all.extend(&mut windows.read_by);
+                if let Some(read_by) = &mut windows.read_by {
+                    all.push(read_by);
+                }
                 all.extend(of_features(&mut windows.features));
             }
         }
+
         withhold(all)
     }
 }
 
 impl BindingSpec {
-    /// Replaces its features with a placeholder, and removes its rules and `[reasons]`, whose names would
-    /// also teach evasion. Returns whether it had any.
+    /// Replaces its features with a placeholder, and removes its rules and `[reasons]`, because even their
+    /// names would tell a reader how to evade them. Returns whether it had any.
     pub fn withhold_expressions(&mut self) -> bool {
-        self.decision.iter_mut().for_each(|decision| decision.rules.clear());
+        if let Some(decision) = &mut self.decision {
+            decision.rules.clear();
+        }
         let had_reasons = self.reasons.take().is_some();
         withhold(self.features.values_mut()) || had_reasons || self.decision.is_some()
     }

@@ -1,4 +1,8 @@
 //! The spec of a rolling feature, under `rolling` or in a section of context windows.
+//!
+//! A rolling feature is a column that aggregates the earlier events of a row's entity, such as the sum of a
+//! card's payments in 24 hours. `FeatureSpec::expand` validates a spec, and turns it into one [`Feature`]
+//! for each of its windows, the form that the cluster stores. `FeatureSpec::of` converts one back.
 
 use embergrid_base::row::{
     Column, Kind, MAX_VECTOR, Schema, duration,
@@ -67,6 +71,7 @@ pub enum Windows {
 }
 
 impl FeatureSpec {
+    /// The spec of a stored feature, which has a single window.
     pub(super) fn of(feature: &Feature) -> FeatureSpec {
         let mut spec = FeatureSpec {
             name: feature.name.clone(),
@@ -79,19 +84,21 @@ impl FeatureSpec {
             condition: feature.condition.clone(),
             over: Windows::One(duration::format(feature.window_ms)),
         };
+
         match feature.arguments {
             Arguments::None => {}
             Arguments::HalfLife(ms) => spec.half_life = Some(duration::format(ms)),
             Arguments::Quantile(q) => spec.q = Some(q),
             Arguments::Sequence { n, pad } => {
-                (spec.of, spec.n, spec.pad) =
-                    (Some(Expressions::Several(feature.of.clone())), Some(n.into()), pad)
+                spec.of = Some(Expressions::Several(feature.of.clone()));
+                spec.n = Some(n.into());
+                spec.pad = pad;
             }
         }
         spec
     }
 
-    /// Its `of` and its `where`.
+    /// Its SQL expressions: those under `of`, and the condition.
     pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let of = match &mut self.of {
             None => &mut [],
@@ -101,7 +108,8 @@ impl FeatureSpec {
         of.iter_mut().chain(&mut self.condition)
     }
 
-    /// Adds one feature for each window. `keep` is the map's, and `what` names the `features` in the error
+    /// Checks the spec, and adds one feature for each of its windows to `features`. `keep` is the map's
+    /// `rolling.keep`, which limits the length of a sequence. `what` describes the `features` in the error
     /// for too many.
     pub(super) fn expand(
         &self,
@@ -111,11 +119,15 @@ impl FeatureSpec {
         features: &mut Vec<Feature>,
     ) -> Result<()> {
         let of = self.values()?;
-        // Each window gets a copy of the expressions, and a spec is checked before the caller's grants are.
+        // Limit the length before each window gets a copy of the expressions. Any user can get this far,
+        // because a spec is checked before the caller's grants are.
         check_expression_length(&of.concat())?;
-        self.condition.as_deref().map_or(Ok(()), check_expression_length)?;
+        if let Some(condition) = &self.condition {
+            check_expression_length(condition)?;
+        }
         let arguments = self.arguments(of.len(), keep)?;
         let windows = self.windows()?;
+
         if features.len() + windows.len() > MAX_FEATURES {
             return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} {what}")));
         }
@@ -124,6 +136,7 @@ impl FeatureSpec {
             if window_ms == 0 {
                 return Err(Error::invalid("a window of 0 holds no event").hint("write for example \"10m\""));
             }
+
             let name = match self.over {
                 Windows::One(_) => self.name.clone(),
                 Windows::Several(_) => format!("{}_{window}", self.name),
@@ -133,6 +146,7 @@ impl FeatureSpec {
                 return Err(Error::invalid(format!("there are two columns `{name}`"))
                     .hint("a rolling feature is a column of its own: do not list it under `columns`"));
             }
+
             features.push(Feature {
                 name,
                 aggregate: self.agg,
@@ -147,6 +161,7 @@ impl FeatureSpec {
         Ok(())
     }
 
+    /// The expressions under `of`, if their number fits the aggregate.
     fn values(&self) -> Result<&[String]> {
         match (&self.of, self.agg) {
             (None, Aggregate::Count) => Ok(&[]),
@@ -174,20 +189,24 @@ impl FeatureSpec {
         }
     }
 
-    /// The checked arguments of a feature with so many `values` for each event.
+    /// Checks the keys that only some aggregates take. `values` is the number of expressions under `of`.
     fn arguments(&self, values: usize, keep: u32) -> Result<Arguments> {
         use Aggregate::{Count, Mean, Quantile, Sequence, Sum};
+
         let keys: [(&str, bool, &[Aggregate]); 4] = [
             ("n", self.n.is_some(), &[Sequence]),
             ("pad", self.pad.is_some(), &[Sequence]),
             ("q", self.q.is_some(), &[Quantile]),
             ("half_life", self.half_life.is_some(), &[Count, Sum, Mean]),
         ];
-        if let Some((key, _, of)) = keys.iter().find(|(_, is_set, of)| *is_set && !of.contains(&self.agg)) {
-            let names = Vec::from_iter(of.iter().map(|agg| format!("`{agg}`"))).join(", ");
-            return Err(Error::invalid(format!("`{}` takes no `{key}`", self.agg))
-                .hint(format!("remove it: it applies to {names}")));
+        for (key, is_set, aggregates) in keys {
+            if is_set && !aggregates.contains(&self.agg) {
+                let names = aggregates.iter().map(|agg| format!("`{agg}`")).collect::<Vec<_>>().join(", ");
+                return Err(Error::invalid(format!("`{}` takes no `{key}`", self.agg))
+                    .hint(format!("remove it: it applies to {names}")));
+            }
         }
+
         match self.agg {
             Sequence => {
                 Ok(Arguments::Sequence { n: check_n(self.n, values, keep)?, pad: check_pad(self.pad)? })
@@ -198,6 +217,7 @@ impl FeatureSpec {
     }
 }
 
+/// Checks the length of a sequence, whose `n` events of `values` elements each must fit into one vector.
 fn check_n(n: Option<i64>, values: usize, keep: u32) -> Result<u32> {
     let n = n.ok_or_else(|| {
         Error::invalid("`sequence` needs `n`, the number of its events").hint("write for example `n = 15`")
@@ -206,6 +226,7 @@ fn check_n(n: Option<i64>, values: usize, keep: u32) -> Result<u32> {
         Error::invalid(format!("`n` is {n}, not 1 to `keep`, which is {keep}"))
             .hint("for a longer sequence, raise `keep` under [rolling]")
     })?;
+
     match n as usize * values {
         elements if elements <= MAX_VECTOR as usize => Ok(n),
         elements => Err(Error::invalid(format!(

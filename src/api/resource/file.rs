@@ -1,5 +1,9 @@
 //! Splits a document into the resources that it declares.
 //!
+//! A resource is an object that users define, such as a map. Its definition is its *spec*. This module finds
+//! the kind and the name of each resource, and leaves the spec unread in a [`Declaration`]. Values keep their
+//! offsets in the text, so that an error in a later check can still name its line.
+//!
 //! A document is TOML or JSON, in one of three forms:
 //!
 //! - tables `[KIND.NAME]`, each holding a spec;
@@ -53,7 +57,8 @@ pub struct Target {
     pub kind: String,
     /// The name; `None` leaves it to the document.
     pub name: Option<String>,
-    /// Top-level keys of the spec, with their values. Only the paths of HTTP imply any, so they are not sent.
+    /// Top-level keys of the spec that the request implies, with their values. Only the path of an HTTP
+    /// request implies any, so clients do not send this field.
     #[serde(skip)]
     pub implied: Vec<(String, String)>,
 }
@@ -94,7 +99,7 @@ pub struct SpecError {
 }
 
 impl SpecError {
-    /// A function for `map_err` that blames the value at `path`, such as `columns.2`.
+    /// Returns a function for `map_err` that attributes an error to the value at `path`, such as `columns.2`.
     pub fn at(path: impl Into<String>) -> impl FnOnce(Error) -> SpecError {
         move |error| SpecError { path: path.into(), error }
     }
@@ -143,6 +148,7 @@ pub struct Declaration<'a> {
     /// The offset of the name in the document.
     pub offset: usize,
     document: &'a Document<'a>,
+    /// The table of the spec, not deserialized yet.
     spec: Node<'a>,
     is_shorthand: bool,
 }
@@ -165,6 +171,7 @@ impl Declaration<'_> {
                 None => error,
             }
         })?;
+
         check(&self.name, spec).map_err(|SpecError { path, error }| self.locate(error, self.offset_of(&path)))
     }
 
@@ -206,12 +213,13 @@ impl Declaration<'_> {
         node.span().start
     }
 
+    /// Prefixes an error with its position in the document and, except in a shorthand, with this resource.
     fn locate(&self, error: Error, offset: usize) -> Error {
         let position = self.document.position(offset);
-        match self.is_shorthand {
-            true => error.within(position),
-            false => error.within(format_args!("{position}: {} `{}`", self.kind, self.name)),
+        if self.is_shorthand {
+            return error.within(position);
         }
+        error.within(format_args!("{position}: {} `{}`", self.kind, self.name))
     }
 }
 
@@ -301,6 +309,7 @@ pub fn unknown_kind<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clone
     }
 }
 
+/// Finds the declarations in a document, given the `kinds` of resources that it may have.
 struct Parser<'a, 'k> {
     document: &'a Document<'a>,
     kinds: &'k [Syntax],
@@ -348,20 +357,24 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
+    /// Looks up a kind that the document names at `offset`.
     fn syntax(&self, kind: &str, offset: usize) -> Result<Syntax> {
-        let found = self.kinds.iter().find(|syntax| syntax.kind == kind).copied();
-        let error = || match self.kinds {
+        if let Some(syntax) = self.kinds.iter().find(|syntax| syntax.kind == kind) {
+            return Ok(*syntax);
+        }
+
+        let error = match self.kinds {
+            // The caller accepts a single kind, and this is no misspelling of it.
             [only] if nearest(kind, [only.kind]).is_none() => {
-                Error::invalid(format!("expected only a {}, got `{}`", only.kind, shown_name(kind))).hint(
-                    format!(
-                        "give the {} in a file of its own; `embergrid apply -f` takes several kinds",
-                        only.kind
-                    ),
-                )
+                let message = format!("expected only a {}, got `{}`", only.kind, shown_name(kind));
+                Error::invalid(message).hint(format!(
+                    "give the {} in a file of its own; `embergrid apply -f` takes several kinds",
+                    only.kind
+                ))
             }
             kinds => unknown_kind(kind, kinds.iter().map(|syntax| syntax.kind)),
         };
-        found.ok_or_else(|| self.at(offset, error()))
+        Err(self.at(offset, error))
     }
 
     fn declare(&self, syntax: Syntax, name: &str, offset: usize, spec: Node<'a>) -> Result<Declaration<'a>> {
@@ -369,6 +382,7 @@ impl<'a> Parser<'a, '_> {
         if !spec.get_ref().is_table() {
             return Err(self.expected_table(&format!("{}.{name}", syntax.kind), &spec));
         }
+
         let kind = syntax.kind;
         let name = name.to_owned();
         let document = self.document;
@@ -380,6 +394,7 @@ impl<'a> Parser<'a, '_> {
         self.at(node.span().start, error.hint("begin each resource with a line `[KIND.NAME]`"))
     }
 
+    /// Reads a document of tables `[KIND.NAME]`.
     fn tables(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
         let mut declared = Vec::new();
         for (kind, resources) in &root {
@@ -392,6 +407,7 @@ impl<'a> Parser<'a, '_> {
                 }
                 Err(error) => return Err(error),
             };
+
             let named =
                 resources.get_ref().as_table().ok_or_else(|| self.expected_table(syntax.kind, resources))?;
             for (name, spec) in named {
@@ -401,6 +417,7 @@ impl<'a> Parser<'a, '_> {
         Ok(declared)
     }
 
+    /// Reads a document with a list under `resources`. Deserializing `List` only validates its keys.
     fn resource_list(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -408,12 +425,14 @@ impl<'a> Parser<'a, '_> {
             #[serde(rename = "resources")]
             _resources: Vec<IgnoredAny>,
         }
+
         let root = table(root);
         self.read::<List>(root.clone())?;
         let list = root.get_ref().get("resources").and_then(|list| list.get_ref().as_array());
         list.into_iter().flatten().map(|resource| self.resource(resource.clone())).collect()
     }
 
+    /// Reads one resource with `kind`, `name` and `spec`, and ignores its status.
     fn resource(&self, resource: Node<'a>) -> Result<Declaration<'a>> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -425,6 +444,7 @@ impl<'a> Parser<'a, '_> {
             #[serde(rename = "status")]
             _status: Option<IgnoredAny>,
         }
+
         let offset = resource.span().start;
         let spec = resource.get_ref().get("spec").cloned();
         let Head { kind, name, .. } = self.read(resource)?;
@@ -436,8 +456,9 @@ impl<'a> Parser<'a, '_> {
     fn shorthand_kind(&self, root: &DeTable<'a>, target: Option<&Target>) -> Result<Option<Syntax>> {
         let value = |key: &str| root.get(key).map(Spanned::get_ref);
         let Some(target) = target else {
-            // The last one that matches, because a spec names its dependencies: a binding has the key `map`
-            // too.
+            // Without a target, the key that holds the name reveals the kind. Take the last kind that
+            // matches, in dependency order, because a spec also names its dependencies: a binding has the key
+            // `map` too.
             let is_named = |syntax: &&Syntax| syntax.name_key.and_then(value).is_some_and(DeValue::is_str);
             return Ok(self.kinds.iter().rfind(is_named).copied());
         };
@@ -454,6 +475,7 @@ impl<'a> Parser<'a, '_> {
         Ok(Some(syntax))
     }
 
+    /// Reads a document that is the spec of one resource.
     fn shorthand(
         &self,
         syntax: Syntax,
@@ -551,7 +573,8 @@ mod tests {
     fn a_section_without_its_resource_is_refused() {
         assert_eq!(
             refusal(&format!("{MAP}[context]\ndeadline_ms = 5"), "map", Some("m")),
-            "a.toml:3: there is no kind `context` (a section's header names its resource: `[KIND.NAME.context]`)"
+            "a.toml:3: there is no kind `context` (a section's header names its resource: \
+             `[KIND.NAME.context]`)"
         );
     }
 }

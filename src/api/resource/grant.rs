@@ -1,4 +1,7 @@
-//! Grants: what a user may do, written as `write:payments`.
+//! Grants: the permissions of a user, and their text form.
+//!
+//! A grant is a verb, and for most verbs a pattern of names: `write:payments`, `read:pay*` or `operate`.
+//! Specs, JSON and messages all use that text.
 
 use std::{fmt, str::FromStr};
 
@@ -42,7 +45,8 @@ pub enum Grant {
 }
 
 /// The syntax of grants, for messages.
-const FORMS: &str = "grants are read:MAP, write:MAP, label:MAP, rules:MAP, admin:MAP, predict:MODEL, deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor and all; `*` ends a pattern";
+const FORMS: &str = "grants are read:MAP, write:MAP, label:MAP, rules:MAP, admin:MAP, predict:MODEL, \
+    deploy:MODEL, code:PROCESSOR, connect:CONNECTION, operate, monitor and all; `*` ends a pattern";
 
 /// The words that grants begin with.
 const VERBS: [&str; 12] = [
@@ -77,6 +81,7 @@ impl FromStr for Grant {
             Some((verb, names)) => (verb, Some(names)),
             None => (text, None),
         };
+
         let with_names = |grant: fn(NamePattern) -> Grant| match names {
             Some(names) => names.parse().map(grant),
             None => Err(Error::invalid(format!("the grant `{verb}` does not say of what"))
@@ -86,6 +91,7 @@ impl FromStr for Grant {
             None => Ok(grant),
             Some(_) => Err(Error::invalid(format!("the grant `{verb}` takes no name")).hint(FORMS)),
         };
+
         match verb {
             "all" => alone(Grant::All),
             "read" => with_names(Grant::Read),
@@ -126,7 +132,7 @@ impl TryFrom<String> for Grant {
     }
 }
 
-/// One name, or with a `*` at its end all names that begin so.
+/// An exact name, or a prefix followed by `*`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NamePattern(String);
 

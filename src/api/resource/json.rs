@@ -1,4 +1,4 @@
-//! Untyped specs and statuses.
+//! The spec or the status of a resource as untyped JSON, so that one reply can carry resources of any kind.
 
 use std::{borrow::Cow, fmt};
 

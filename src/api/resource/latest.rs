@@ -1,4 +1,8 @@
-//! The table `rolling.latest` of a map's spec.
+//! The table `rolling.latest` of a map's spec, which asks for a second map with the newest event of each
+//! entity.
+//!
+//! `LatestSpec::check` validates what the user has written, and turns it into the [`Latest`] that the
+//! cluster stores. `LatestSpec::of` converts that back.
 
 use embergrid_base::row::{
     Expiry, MAX_COLUMNS, duration,
@@ -46,19 +50,22 @@ impl LatestSpec {
     pub(super) fn check(&self, rolling: &RollingSpec) -> Checked<Latest> {
         check_name("map", &self.map).map_err(SpecError::at("rolling.latest.map"))?;
         let columns = self.check_columns(rolling).map_err(SpecError::at("rolling.latest.columns"))?;
+
         let silent_after = self.silent_after.as_deref().map(parse_silence).transpose();
         let silent_after_ms = silent_after.map_err(SpecError::at("rolling.latest.silent_after"))?;
         let forget_after = self.forget_after.as_deref().map(|text| parse_lifetime(text, silent_after_ms));
         let forget_after_ms =
             forget_after.transpose().map_err(SpecError::at("rolling.latest.forget_after"))?;
+
         Ok(Latest { map: self.map.clone(), columns, silent_after_ms, forget_after_ms })
     }
 
-    /// The event time, and then the other listed columns.
+    /// Checks the listed columns, and returns those to copy: the event time, and then the others.
     fn check_columns(&self, RollingSpec { entity, time, .. }: &RollingSpec) -> Result<Vec<String>> {
         if self.columns.len() > MAX_COLUMNS {
             return Err(Error::invalid(format!("`columns` lists more than {MAX_COLUMNS} columns")));
         }
+
         let mut columns = vec![time.clone()];
         for name in self.columns.iter().filter(|name| *name != time) {
             if name == entity {
@@ -70,6 +77,7 @@ impl LatestSpec {
             }
             columns.push(name.clone());
         }
+
         if columns.iter().chain([entity]).any(|name| name == SILENT) {
             return Err(Error::invalid(format!("the map `{}` reserves the name `{SILENT}`", self.map))
                 .hint("copy that value through a computed column of another name"));
@@ -85,6 +93,7 @@ fn parse_silence(text: &str) -> Result<u64> {
     }
 }
 
+/// Parses `forget_after`, which must be longer than `silent_after` if that is set.
 fn parse_lifetime(text: &str, silent_after_ms: Option<u64>) -> Result<u64> {
     let ms = Expiry::parse_ms(text)?;
     if Some(ms) > silent_after_ms {

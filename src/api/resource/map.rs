@@ -1,4 +1,9 @@
-//! The kind `map`.
+//! The resource kind `map`: the spec that users write, and the status that the cluster reports.
+//!
+//! A *feature map* has rows with typed columns, and a *plain map* holds bytes. [`MapSpec::check`] validates a
+//! spec, and turns it into a [`MapFile`], the form that the cluster works with. Each error carries the path
+//! of the offending key, so that the parser can name its line. [`MapSpec::of`] converts back, for get and
+//! list. The tables `rolling` and `context` have modules of their own.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +25,7 @@ use super::{
     rolling::RollingSpec,
 };
 
+/// The result of a check whose error names the offending key of a spec.
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
 /// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features,
@@ -181,6 +187,7 @@ impl MapSpec {
     pub fn of(file: &MapFile) -> MapSpec {
         let columns = || file.schema.iter().flat_map(Schema::columns);
         let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
+
         let data = |Column { name, kind, nullable, min, max, .. }: &Column| ColumnSpec {
             name: name.clone(),
             kind: *kind,
@@ -189,6 +196,7 @@ impl MapSpec {
             min: *min,
             max: *max,
         };
+        // The user has declared neither the generated columns, nor those that hold the times of a label.
         let is_declared = |column: &&Column| {
             let label =
                 file.schema.as_ref().and_then(|schema| file.enrichment.label_of(schema, &column.name));
@@ -196,6 +204,18 @@ impl MapSpec {
         };
         let score = |column: &Column| ScoreSpec { name: column.name.clone(), kind: column.kind };
         let time = |ms: u64| duration::format(ms.cast_signed());
+
+        let rolling = match (&file.rolling, &affinity) {
+            (Some(rolling), Some(entity)) => Some(RollingSpec::of(rolling, entity.clone())),
+            _ => None,
+        };
+        let key = match (&file.key_name, file.key_kind) {
+            (Some(name), Some(kind)) => {
+                Some(KeySpec { name: name.clone(), kind, affinity, index: file.has_affinity_index })
+            }
+            _ => None,
+        };
+
         MapSpec {
             kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
             events: file.events,
@@ -207,17 +227,8 @@ impl MapSpec {
             when_full: file.when_full,
             ttl: file.expiry.ttl_ms.map(time),
             max_idle: file.expiry.max_idle_ms.map(time),
-            rolling: file
-                .rolling
-                .as_ref()
-                .zip(affinity.clone())
-                .map(|(rolling, entity)| RollingSpec::of(rolling, entity)),
-            key: file.key_name.clone().zip(file.key_kind).map(|(name, kind)| KeySpec {
-                name,
-                kind,
-                affinity,
-                index: file.has_affinity_index,
-            }),
+            rolling,
+            key,
         }
     }
 
@@ -228,6 +239,7 @@ impl MapSpec {
             check_letters("key", &key.name)?;
             check_index(key).map_err(SpecError::at("key.index"))?;
         }
+
         let mut schema = self.schema()?;
         if schema.is_some() && self.when_full == WhenFull::Evict {
             let error = Error::invalid("a feature map does not evict rows");
@@ -237,9 +249,11 @@ impl MapSpec {
             let error = Error::invalid("a plain map cannot hold events");
             return Err(error.hint("leave out `events`, or write `kind = \"feature\"`").into());
         }
+
         if let Some(column) = self.key.as_ref().and_then(|key| key.affinity.as_ref()) {
             schema = Some(mark_affinity(schema, column).map_err(SpecError::at("key.affinity"))?);
         }
+
         let rolling = match (&self.rolling, &schema) {
             (Some(rolling), Some(schema)) => Some(rolling.check(schema)?),
             (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").into()),
@@ -250,6 +264,7 @@ impl MapSpec {
             None if self.context.is_none() && self.computed.is_empty() => Enrichment::default(),
             None => return Err(Error::invalid("a plain map has no context and no computed columns").into()),
         };
+
         let max_memory = self.max_memory.as_deref().map(size::parse_max_memory).transpose();
         Ok(MapFile {
             map: name.to_owned(),
@@ -277,7 +292,7 @@ impl MapSpec {
         })
     }
 
-    /// `None` for a plain map.
+    /// Checks the columns and the scores, and returns their schema; `None` for a plain map.
     fn schema(&self) -> Checked<Option<Schema>> {
         let error = match (self.kind, &self.key) {
             (ValueKind::Feature, Some(key)) => return self.feature_schema(&key.name).map(Some),
@@ -290,17 +305,24 @@ impl MapSpec {
         Err(error.into())
     }
 
+    /// Builds the schema of a feature map: the columns, each label followed by its times, and then the
+    /// scores.
     fn feature_schema(&self, key: &str) -> Checked<Schema> {
+        // Each column is paired with its path in the spec, for errors. One column beyond the limit is enough
+        // for `Schema::new` to refuse them.
         let mut data = Vec::new();
-        for (at, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
-            let path = format!("columns.{at}");
+        for (index, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
+            let path = format!("columns.{index}");
             let column = Column::new(&spec.name, spec.kind).range(spec.min, spec.max);
             let times = self.label_times(spec, key).map_err(SpecError::at(&path))?;
             data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
             data.extend(times.into_iter().map(|time| (path.clone(), time)));
         }
+
         let scores = self.scores.iter().enumerate();
-        let scores = scores.map(|(at, spec)| (format!("scores.{at}"), Column::score(&spec.name, spec.kind)));
+        let scores =
+            scores.map(|(index, spec)| (format!("scores.{index}"), Column::score(&spec.name, spec.kind)));
+
         let mut checked = Vec::new();
         for (path, column) in data.into_iter().chain(scores).take(MAX_COLUMNS + 1) {
             check_next_column(&column, key, &checked).map_err(SpecError::at(path))?;
@@ -309,7 +331,8 @@ impl MapSpec {
         Ok(Schema::new(SchemaId(0), checked)?)
     }
 
-    /// Checks a label, and returns the columns of its times, except those that the spec lists.
+    /// Checks a column that may be a label. For a `bool` label, returns the columns that record the times of
+    /// its changes (`NAME_at` and `NAME_changes`), except those that the spec lists itself.
     fn label_times(&self, column: &ColumnSpec, key: &str) -> Result<Vec<Column>> {
         if column.label && !column.nullable {
             return Err(Error::invalid(format!("the label `{}` is not nullable", shown_name(&column.name)))
@@ -318,12 +341,15 @@ impl MapSpec {
         if !column.label || column.kind != Kind::Bool {
             return Ok(Vec::new());
         }
+
         time_columns(&column.name)
             .into_iter()
             .filter_map(|time| self.label_time(column, time, key).transpose())
             .collect()
     }
 
+    /// Returns one time column of a label; `None` if the spec lists a suitable column of that name. Fails if
+    /// the key or an unsuitable column has the name.
     fn label_time(
         &self,
         column: &ColumnSpec,
@@ -363,7 +389,8 @@ fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<(
     check_exact_bounds(column)
 }
 
-/// Bounds are held as `f64`, so a larger integer may have been rounded when it was read.
+/// Refuses an `i64` column with a bound beyond 2^53 - 1. Bounds are held as `f64`, so a larger integer may
+/// have been rounded when it was read.
 fn check_exact_bounds(column: &Column) -> Result<()> {
     const MAX_EXACT: f64 = 9_007_199_254_740_991.0;
     if column.kind != Kind::I64
@@ -375,6 +402,7 @@ fn check_exact_bounds(column: &Column) -> Result<()> {
         .hint(format!("use one from -{MAX_EXACT} to {MAX_EXACT}, or leave it out")))
 }
 
+/// Marks `column` as the affinity: the part of the key that decides a row's partition.
 fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
     let schema = schema.ok_or_else(|| Error::invalid("a plain map has no column for an affinity"))?;
     let mut columns = schema.columns().to_vec();

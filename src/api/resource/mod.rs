@@ -56,7 +56,8 @@ pub trait Spec: Serialize + DeserializeOwned + JsonSchema {
     /// The key that holds the name in a shorthand file, which is the spec of one resource. `None` if the kind
     /// has no such files.
     const NAME_KEY: Option<&'static str> = None;
-    /// Hints for common mistakes, each after a part of the parser's error for it.
+    /// Hints for common mistakes, as pairs: if the parser's error contains the first text, the second becomes
+    /// its hint.
     const HINTS: &'static [(&'static str, &'static str)] = &[];
     /// The state that the cluster reports beside the spec.
     type Status: Serialize + DeserializeOwned + JsonSchema;

@@ -1,4 +1,8 @@
-//! The kind `model`.
+//! The resource kind `model`: a trained model with numbered versions, which never change.
+//!
+//! The spec has only the *aliases*, movable names for versions such as `champion`. Versions are uploaded by a
+//! call of their own, so they appear in the status, with what their manifests say about inputs, outputs and
+//! training.
 
 use std::collections::BTreeMap;
 
@@ -123,11 +127,12 @@ impl Training {
 
     /// Refuses a text of more than 1,024 bytes, and a `trained_until` that is no time.
     pub fn check(&self) -> Result<()> {
-        match self.texts().find(|(_, text)| text.len() > MAX_TRAINING_BYTES) {
-            Some((key, text)) => Err(Error::invalid(format!("[training]: `{key}` has {} bytes", text.len()))
-                .hint(format!("shorten it to {MAX_TRAINING_BYTES}"))),
-            None => self.end().map(drop),
+        if let Some((key, text)) = self.texts().find(|(_, text)| text.len() > MAX_TRAINING_BYTES) {
+            return Err(Error::invalid(format!("[training]: `{key}` has {} bytes", text.len()))
+                .hint(format!("shorten it to {MAX_TRAINING_BYTES}")));
         }
+        self.end()?;
+        Ok(())
     }
 }
 

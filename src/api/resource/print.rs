@@ -1,4 +1,6 @@
-//! Prints resources as TOML.
+//! Prints resources as TOML, in a form that a user can edit and apply again.
+//!
+//! Specs arrive as untyped JSON. They are printed through a [`Tree`], which keeps the order of their fields.
 
 use embergrid_types::Result;
 
@@ -17,6 +19,7 @@ pub fn toml_file(resources: &[Resource]) -> Result<String> {
     for Resource { kind, name, spec, status } in resources {
         text.push('\n');
         text.push_str(&toml_section(&format!("{}.{}", toml_key(kind), toml_key(name)), spec)?);
+
         let status: Tree = status.parse()?;
         if !status.members().is_empty() {
             text.extend(section("status", &status).lines().map(|line| format!("# {line}\n")));
@@ -30,6 +33,8 @@ pub fn toml_section(header: &str, object: &Json) -> Result<String> {
     Ok(section(header, &object.parse()?))
 }
 
+/// Prints a table under `[header]`. Long or nested tables in it become sections of their own, which come
+/// last: in TOML, every key after a header belongs to that header's table.
 fn section(header: &str, table: &Tree) -> String {
     let mut text = format!("[{header}]\n");
     let mut subsections = String::new();
@@ -75,7 +80,8 @@ mod tests {
         let spec = r#"{"z": {"b": [{"y": 1, "x": 2.0}]}, "key": {"name": "id"}, "none": null, "a": [true]}"#;
         assert_eq!(
             printed(spec, r#"{"bindings": ["b\nc"]}"#),
-            "format = 1\n\n[map.m]\nkey = { name = \"id\" }\na = [true]\n[map.m.z]\nb = [\n  { y = 1, x = 2.0 },\n]\n\
+            "format = 1\n\n[map.m]\nkey = { name = \"id\" }\na = [true]\n\
+             [map.m.z]\nb = [\n  { y = 1, x = 2.0 },\n]\n\
              # [status]\n# bindings = [\"b\\nc\"]\n"
         );
     }

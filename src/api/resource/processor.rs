@@ -1,4 +1,7 @@
-//! The kind `processor`.
+//! The resource kind `processor`, and the limits of its modules and arguments.
+//!
+//! An *entry processor* is a WebAssembly module that reads and changes one row on the node that holds it. Its
+//! versions are uploaded by a call of their own, so the spec has only *aliases*, movable names for versions.
 
 use std::collections::BTreeMap;
 
@@ -65,6 +68,7 @@ pub fn check_argument(json: &str) -> Result<()> {
             "the argument has {bytes} bytes of JSON, more than the limit of {limit}"
         )));
     }
+
     match serde_json::from_str::<serde::de::IgnoredAny>(json) {
         Err(error) if !json.is_empty() => Err(Error::invalid(format!("the argument is not JSON: {error}"))
             .hint(r#"write it as `{"amount": 25}`, `25` or `"text"`, with the double quotes"#)),

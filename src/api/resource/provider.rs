@@ -1,4 +1,8 @@
-//! The kind `provider`.
+//! The resource kind `provider`: an OpenID Connect provider whose users may use the cluster.
+//!
+//! The spec says which tokens are accepted, and maps the groups in a token to *grants*, the cluster's
+//! permissions. This file validates the spec and supplies its defaults; it neither fetches keys nor verifies
+//! tokens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,6 +83,7 @@ impl ProviderSpec {
             "a URL with `https://` and without a query; `http://` works only for `localhost`",
         )?;
         expect("client_id", is_text(&self.client_id), "the id of the console at the provider")?;
+
         let are_texts = |all: &[String]| all.len() <= MAX_ENTRIES && all.iter().all(|one| is_text(one));
         expect("audiences", are_texts(&self.audiences), "at most 64 texts, none of them empty")?;
         expect(
@@ -88,9 +93,11 @@ impl ProviderSpec {
         )?;
         expect("name_claim", is_text(self.name_claim()), "the name of a claim")?;
         expect("groups_claim", is_text(self.groups_claim()), "the name of a claim")?;
+
         let is_pem =
             |text: &String| text.contains("-----BEGIN CERTIFICATE-----") && !text.contains("PRIVATE KEY");
         expect("ca", self.ca.iter().all(is_pem), "the text of certificates in PEM, without a private key")?;
+
         let is_group = |(name, grants): (&String, &BTreeSet<Grant>)| {
             is_text(name) && (1..=MAX_ENTRIES).contains(&grants.len())
         };
@@ -111,10 +118,13 @@ impl ProviderSpec {
     /// The value of `scope` in the console's authorization request.
     pub fn scope(&self) -> String {
         let Some(scopes) = &self.scopes else { return "openid email".to_owned() };
-        scopes
-            .iter()
-            .filter(|scope| *scope != "openid")
-            .fold("openid".to_owned(), |all, scope| all + " " + scope)
+
+        let mut joined = "openid".to_owned();
+        for scope in scopes.iter().filter(|scope| *scope != "openid") {
+            joined.push(' ');
+            joined.push_str(scope);
+        }
+        joined
     }
 
     /// The grants of a user in these groups.
@@ -132,8 +142,10 @@ pub fn is_protected_url(url: &str) -> bool {
         Some((host, port)) if port.parse::<u16>().is_ok() => host,
         _ => authority,
     };
+
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+
     is_text(url)
         && !url.contains([' ', '#', '\\'])
         && !host.is_empty()

@@ -1,4 +1,7 @@
-//! The section `[reasons]` of a binding.
+//! The section `[reasons]` of a binding: its spec, and the checks that need only the spec.
+//!
+//! A binding scores the rows of a map with a model. With this section, selected rows also get the features
+//! that explain their score, for example to tell a customer why a payment was declined.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +68,7 @@ impl ReasonsSpec {
         self.check_groups().map_err(SpecError::at("reasons.groups"))
     }
 
+    /// Checks that each group has a text and features, and that no feature is listed twice.
     fn check_groups(&self) -> Result<(), Error> {
         let mut grouped = BTreeSet::new();
         for (text, features) in &self.groups {

@@ -1,4 +1,9 @@
-//! The table `rolling` of a map's spec.
+//! The table `rolling` of a map's spec, which defines aggregates over the earlier events of a row's entity.
+//!
+//! The *entity* is the subject of the events, such as a card. It must be the key's *affinity*, the column
+//! that decides a row's partition, so that all its events are in one place. `RollingSpec::check` validates
+//! what the user has written, and turns it into the [`Rolling`] that the cluster stores. `RollingSpec::of`
+//! converts that back.
 
 use embergrid_base::row::{
     Kind, Schema, duration,
@@ -69,12 +74,14 @@ impl RollingSpec {
         let lateness_ms =
             duration::parse(&self.lateness, MAX_DAYS).map_err(SpecError::at("rolling.lateness"))?;
         let keep = check_keep(self.keep).map_err(SpecError::at("rolling.keep"))?;
+
         let mut features = Vec::new();
-        for (at, spec) in self.features.iter().enumerate() {
+        for (index, spec) in self.features.iter().enumerate() {
             spec.expand(schema, keep, "rolling features", &mut features)
                 .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&spec.name))))
-                .map_err(SpecError::at(format!("rolling.features.{at}")))?;
+                .map_err(SpecError::at(format!("rolling.features.{index}")))?;
         }
+
         let latest = self.latest.as_ref().map(|latest| latest.check(self)).transpose()?;
         let verify = self.verify.as_ref().map(VerifySpec::check).transpose()?.unwrap_or_default();
         Ok(Rolling {
@@ -101,7 +108,8 @@ fn check_entity(schema: &Schema, entity: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!("the entity `{entity}` is not the affinity of the key")).hint(format!(
-        "write `key = {{ .., affinity = \"{entity}\" }}`, which keeps the events of an entity in one partition"
+        "write `key = {{ .., affinity = \"{entity}\" }}`, which keeps the events of an entity in one \
+         partition"
     )))
 }
 

@@ -1,4 +1,10 @@
 //! The section `[rollout]` of a binding, and the actions on its candidate.
+//!
+//! A binding scores the rows of a map with a model, and each of its definitions is a *revision*. A
+//! *candidate* revision is tried beside the *stable* one: as a *shadow* it serves no row, and as a *canary* a
+//! percentage of the entities. A guarded rollout raises that percentage in steps, and rolls back if a
+//! *guard*, a limit on a share of rows, is exceeded. This file has the spec, its validated number types, and
+//! the requests; it runs no rollout.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -86,26 +92,33 @@ impl RolloutSpec {
             let error = Error::invalid(format!("a rollout has 1 to {MAX_STEPS} steps, in ascending order"));
             return Err(SpecError::at("rollout.steps")(error.hint("write for example [0, 5, 25, 100]")));
         }
-        if let Some(last) = self.steps.last().filter(|last| (1..=100).contains(&last.0)) {
+
+        // A last step of at most 1 % suggests that the user has written shares, such as 0.05 for 5 %.
+        if let Some(last) = self.steps.last()
+            && (1..=100).contains(&last.0)
+        {
             let error = Error::invalid(format!("the rollout would go from {last} of the entities to all"));
             return Err(SpecError::at("rollout.steps")(error.hint("steps are percents: [0, 5, 25, 100]")));
         }
+
         self.hold_ms().map_err(SpecError::at("rollout.hold"))?;
         if self.min_rows == 0 {
             let error = Error::invalid("min_rows = 0 would pass a step without evidence");
             return Err(SpecError::at("rollout.min_rows")(error.hint("write at least 1")));
         }
+
         if self.exempt.len() > MAX_RULES {
             let error = Error::invalid(format!("more than {MAX_RULES} outcomes are exempt"));
             return Err(SpecError::at("rollout.exempt")(
                 error.hint("name only those that are meant to change"),
             ));
         }
-        // An exempt outcome may be one of the revision before, or of another binding that reads the score.
-        self.exempt
-            .iter()
-            .try_for_each(|outcome| check_outcome(outcome))
-            .map_err(SpecError::at("rollout.exempt"))?;
+        // Only the form is checked: an exempt outcome may be one of the revision before, or of another
+        // binding that reads the score.
+        for outcome in &self.exempt {
+            check_outcome(outcome).map_err(SpecError::at("rollout.exempt"))?;
+        }
+
         let is_known = |outcome: &str| decision.is_some_and(|decision| decision.has_outcome(outcome));
         match self.max_added.keys().find(|outcome| !is_known(outcome)) {
             Some(unknown) => Err(SpecError::at("rollout.max_added")(
@@ -117,14 +130,15 @@ impl RolloutSpec {
     }
 }
 
-/// A percentage from 0 to 100, in steps of 0.01.
+/// A percentage from 0 to 100, held in hundredths of a percent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "f64", into = "f64")]
 pub struct Percent(u16);
 
 impl Percent {
-    /// That of a shadow.
+    /// The percentage of a shadow, which serves no row.
     pub const ZERO: Percent = Percent(0);
+    /// The number of hundredths in 100 %.
     const BUCKETS: u16 = 10_000;
 
     /// Whether a uniform hash falls into this percentage. A higher one includes all that a lower one does.
@@ -183,10 +197,11 @@ impl TryFrom<f64> for Share {
     type Error = Error;
 
     fn try_from(share: f64) -> Result<Self> {
-        (0.0..=1.0).contains(&share).then_some(Share(share)).ok_or_else(|| {
-            Error::invalid(format!("{share:?} is not a share of rows"))
-                .hint("write a number from 0 to 1: 2 % is 0.02")
-        })
+        if (0.0..=1.0).contains(&share) {
+            return Ok(Share(share));
+        }
+        Err(Error::invalid(format!("{share:?} is not a share of rows"))
+            .hint("write a number from 0 to 1: 2 % is 0.02"))
     }
 }
 
@@ -208,11 +223,11 @@ impl TryFrom<f64> for Ratio {
     type Error = Error;
 
     fn try_from(ratio: f64) -> Result<Self> {
-        (ratio > 1.0 && ratio <= 1_000.0).then_some(Ratio(ratio)).ok_or_else(|| {
-            Error::invalid(format!("{ratio:?} is not a factor above 1 and up to 1,000")).hint(
-                "2 lets the share of an outcome double or halve; `exempt` lifts the limit for an outcome",
-            )
-        })
+        if ratio > 1.0 && ratio <= 1_000.0 {
+            return Ok(Ratio(ratio));
+        }
+        Err(Error::invalid(format!("{ratio:?} is not a factor above 1 and up to 1,000"))
+            .hint("2 lets the share of an outcome double or halve; `exempt` lifts the limit for an outcome"))
     }
 }
 
@@ -232,7 +247,7 @@ pub enum CandidateSource {
 }
 
 impl CandidateSource {
-    /// The source that a request names; none if it names neither.
+    /// The definition that a request gives by `model` or `file`; none if it has neither.
     ///
     /// # Errors
     /// `invalid` if it names both, or a model without a version.
@@ -255,7 +270,7 @@ pub enum RolloutAction {
     Shadow(CandidateSource),
     /// Lets the candidate serve a share of the traffic.
     Canary {
-        /// That part.
+        /// The percentage of the entities that it serves.
         percent: Percent,
         /// The column that names the entity. By default it stays as it is: at first the affinity, or else the
         /// key.
@@ -295,7 +310,10 @@ impl fmt::Display for RolloutAction {
             RolloutAction::Shadow(CandidateSource::File(_)) => f.write_str("shadow --file"),
             RolloutAction::Canary { percent, by } => {
                 write!(f, "canary --percent {}", f64::from(*percent))?;
-                by.iter().try_for_each(|by| write!(f, " --by {}", shown_name(by)))
+                if let Some(by) = by {
+                    write!(f, " --by {}", shown_name(by))?;
+                }
+                Ok(())
             }
             RolloutAction::Promote { guarded: true } => f.write_str("promote --guarded"),
             RolloutAction::Promote { guarded: false } => f.write_str("promote"),
@@ -329,7 +347,9 @@ pub struct CandidateStatus {
 impl fmt::Display for CandidateStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "revision {}", self.revision)?;
-        self.model.iter().try_for_each(|model| write!(f, " ({model})"))?;
+        if let Some(model) = &self.model {
+            write!(f, " ({model})")?;
+        }
         write!(f, " at {}{}", self.percent, if self.guarded { ", guarded" } else { "" })
     }
 }

@@ -1,4 +1,8 @@
-//! The kind `sink`.
+//! The resource kind `sink`: a connector that writes the changes of a map to an external system, its
+//! *target*.
+//!
+//! One flat spec serves all types of targets. The *connection* that it names has the address and the type,
+//! and `connector_check.rs` checks which keys fit that type.
 
 use embergrid_base::row::duration;
 use embergrid_types::Result;

@@ -1,4 +1,8 @@
-//! The kind `source`.
+//! The resource kind `source`: a connector that reads the records of an external system into a map.
+//!
+//! One flat spec serves all types of systems. The *connection* that it names has the address and the type,
+//! and `connector_check.rs` checks which keys fit that type. A record that cannot be written is kept as a
+//! *dead letter*.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -134,7 +138,7 @@ impl SourceSpec {
         self.table.is_some() || self.envelope.is_some()
     }
 
-    /// Whether its origin reports deletes.
+    /// Whether its records include the deletes of the upstream system.
     pub fn has_deletes(&self) -> bool {
         self.follows_table() || self.tombstones == Tombstones::Remove
     }

@@ -1,4 +1,7 @@
 //! An ordered tree of a JSON text, for printing it as TOML.
+//!
+//! Printing and diffing of specs use it in place of `serde_json::Value`, because it keeps the members of an
+//! object in the order of the text. Scalars and keys are converted to TOML as they are read.
 
 use std::fmt;
 
@@ -88,7 +91,10 @@ impl<'de> Visitor<'de> for TreeVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Tree, A::Error> {
         let mut elements = Vec::new();
         while let Some(element) = array.next_element::<Option<Tree>>()? {
-            elements.extend(element);
+            // TOML has no null.
+            if let Some(element) = element {
+                elements.push(element);
+            }
         }
         Ok(Tree::Array(elements))
     }
@@ -96,7 +102,9 @@ impl<'de> Visitor<'de> for TreeVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Tree, A::Error> {
         let mut members = Vec::new();
         while let Some((key, value)) = object.next_entry::<String, Option<Tree>>()? {
-            members.extend(value.map(|value| (toml_key(&key), value)));
+            if let Some(value) = value {
+                members.push((toml_key(&key), value));
+            }
         }
         Ok(Tree::Table(members))
     }

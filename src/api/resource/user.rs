@@ -1,4 +1,4 @@
-//! The kind `user`.
+//! The resource kind `user`: a name with *grants* (permissions), which clients assume by its access token.
 
 use std::collections::BTreeSet;
 

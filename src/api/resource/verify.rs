@@ -1,4 +1,8 @@
 //! The table `rolling.verify` of a map's spec.
+//!
+//! It configures the job that computes a map's rolling features again from the stored rows, and reports those
+//! that differ from the served ones. `VerifySpec::check` validates what the user has written, and turns it
+//! into the [`VerifySettings`] that the cluster stores. `VerifySpec::of` converts those back.
 
 use embergrid_base::row::{
     duration,
@@ -38,7 +42,7 @@ fn default_max_share() -> f64 {
 }
 
 impl VerifySpec {
-    /// None for the default settings.
+    /// The spec of stored settings; `None` if they are the defaults.
     pub(super) fn of(settings: VerifySettings) -> Option<VerifySpec> {
         if settings == VerifySettings::default() {
             return None;

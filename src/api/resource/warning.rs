@@ -1,4 +1,7 @@
 //! The warnings in the status of a source or a sink.
+//!
+//! These connectors move records between a map and an external system. Each warning has a text for people,
+//! and a kind from a fixed list, by which metrics and alerts tell them apart.
 
 use std::fmt;
 

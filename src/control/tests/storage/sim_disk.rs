@@ -57,7 +57,8 @@ impl SimDisk {
     /// bytes.
     pub(super) fn fill_up_after(&self, steps: usize, partial_bytes: usize) {
         let mut state = self.0.lock();
-        (state.capacity, state.partial_bytes) = (Some(steps), partial_bytes);
+        state.capacity = Some(steps);
+        state.partial_bytes = partial_bytes;
     }
 
     /// Whether the disk has become full.
