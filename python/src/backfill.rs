@@ -1,4 +1,5 @@
-//! Waits for jobs, such as a backfill.
+//! Runs jobs of the cluster to their end, for Python calls that wait for them. A *backfill* is the job that
+//! computes added features, and scores the rows that were loaded as history.
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<Option<(u64, String)>> {
     let started = if recompute { map.start_recompute().await? } else { map.start_backfill().await? };
     let job = wait(client, started).await?;
+
     let map = map.name();
     if job.state != JobState::Done {
         let reason = job.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -22,6 +24,7 @@ pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<O
             Error::conflict(message).hint("the rows stay stored; `embergrid job` shows and resumes jobs")
         );
     }
+
     Ok(job.refused.zip(job.refusal))
 }
 

@@ -1,4 +1,8 @@
-//! Loads and updates from a frame: packs its rows for a [`Loader`], and turns the results into columns.
+//! Loads and updates from a data frame, for `put_all` and `update_all` in Python.
+//!
+//! The frame arrives as columns. Its rows are packed for a [`Loader`], and the results are turned into
+//! columns again. Rows that are loaded as *history* get their scores only when a backfill job replays them,
+//! so their scores are read back after that job.
 
 use embergrid_base::{load::BATCH_ROWS, row::with_affinity};
 use embergrid_client::{
@@ -62,7 +66,7 @@ pub(crate) struct LoadedFrame {
     /// The `LoadReport` as JSON.
     report: String,
     scores: Scores,
-    /// Each with the class and the text of its error.
+    /// The refused rows, each with the class and the text of its error.
     refusals: Vec<(usize, &'static str, String)>,
     late: Vec<usize>,
     absent: Vec<usize>,
@@ -78,7 +82,8 @@ impl LoadedFrame {
         let mut frame = LoadedFrame { report: Json::of(&loaded.report).to_string(), ..Default::default() };
         for (row, result) in loaded.results.iter().enumerate() {
             match result {
-                Ok(RowOutcome::Applied(put)) => frame.late.extend(put.too_late.then_some(row)),
+                Ok(RowOutcome::Applied(put)) if put.too_late => frame.late.push(row),
+                Ok(RowOutcome::Applied(_)) => {}
                 Ok(RowOutcome::Absent) => frame.absent.push(row),
                 Ok(RowOutcome::Ambiguous) => frame.ambiguous.push(row),
                 Err(error) => frame.refusals.push((row, error.class.name(), error.to_string())),
@@ -99,6 +104,7 @@ pub(crate) async fn load(
     let description = map.description();
     let schema = description.require_schema()?;
     let plan = description.plan_load(options.parse()?)?;
+
     let patcher = options.update.then(|| Patcher::new(schema.clone())).transpose()?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| schema.column(name)));
     let layout = patcher.as_ref().map_or(schema, Patcher::schema);
@@ -110,6 +116,7 @@ pub(crate) async fn load(
         patcher.patch(key, &assigned, packed.into()).map(|(key, patch)| (key, LoadValue::Patch(patch)))
     });
     let loaded = Loader::new(map.clone(), plan.clone(), LoadInput::Rows).run(&mut rows).await?;
+
     let mut frame = LoadedFrame::new(&loaded);
     let puts = Vec::from_iter(loaded.results.into_iter().map(|result| result?.applied()));
     if options.replay && loaded.report.is_ready_for_replay() {
@@ -131,10 +138,12 @@ async fn read_back(
     packer: &Packer<'_>,
     puts: &[Result<Put>],
 ) -> Result<Vec<Option<Row>>> {
+    // A stored key includes the row's affinity column, which selects its partition.
     let key = |row: &usize| {
         let packed = packer.pack_partial(*row, |column| schema.affinity() == Some(column))?;
         with_affinity(keys.get(*row)?, RowRef::trusted(schema, &packed)?)
     };
+
     let mut rows = vec![None; keys.rows];
     let has_scores = !map.description().bindings.is_empty();
     let stored = Vec::from_iter((0..keys.rows).filter(|row| has_scores && puts[*row].is_ok()));

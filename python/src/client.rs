@@ -1,4 +1,7 @@
-//! The client: resources, and the shorthands for maps, models and bindings.
+//! The native half of the Python client: connecting, SQL, administrative calls, models and predictions.
+//!
+//! Each method wraps a call of the Rust SDK in a lazy [`Call`]. The Python package waits for it or awaits it,
+//! so the blocking and the asynchronous client share this code.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -53,6 +56,7 @@ pub(crate) fn connect(settings: Settings, supplied: Option<&SuppliedToken>, lazy
         let tls = settings.tls()?;
         let fixed = settings.token.as_deref().map(str::parse).transpose()?;
         let token = supplied.or(fixed.map(TokenSource::Fixed)).or(settings.token_file.map(TokenSource::File));
+
         let options = Options { tls, token, timeout: settings.timeout, ..Options::new(settings.addresses) };
         let client = match lazy {
             true => embergrid_client::Client::new(options)?,
@@ -237,6 +241,7 @@ async fn pack_features(
     let declared =
         columns.iter().zip(kinds).map(|((name, _), kind)| Ok(Column::new(name, kind.parse()?).nullable()));
     let schema = Schema::new(SchemaId(1), declared.collect::<Result<_>>()?)?;
+
     let packer = Packer::new(&schema, columns)?;
     let mut packed = Vec::with_capacity(rows);
     for row in 0..rows {
@@ -246,6 +251,7 @@ async fn pack_features(
     Ok((schema, packed))
 }
 
+/// Splits a model's output, whose values are in row-major order, into one column for each element.
 fn elements(output: &Output) -> Vec<OutputColumn> {
     let (kind, values): (_, Vec<_>) = match &output.values {
         Values::F32(values) => (Kind::F32, values.iter().copied().map(Scalar::F32).collect()),
@@ -254,6 +260,7 @@ fn elements(output: &Output) -> Vec<OutputColumn> {
         Values::Bool(values) => (Kind::Bool, values.iter().copied().map(Scalar::Bool).collect()),
         Values::Str(values) => (Kind::Str, values.iter().map(|text| Scalar::Str(text)).collect()),
     };
+
     let width = output.labels.len();
     let element = |at| {
         OutputColumn::new(

@@ -1,5 +1,8 @@
-//! Columns of frames, as buffers in Arrow's layout but with a byte for each bit. `embergrid/_columns.py` is
-//! the other side.
+//! Passes the columns of data frames between Python and Rust, without an object for each value.
+//!
+//! A column is a set of buffers in Arrow's layout, except that bools and null flags take a byte each instead
+//! of a bit. An [`InputColumn`] comes from Python, and a [`Packer`] turns such columns into rows. An
+//! [`OutputColumn`] goes to Python. `embergrid/_columns.py` is the other side.
 
 use bytes::Bytes;
 use embergrid_base::row::Builder;
@@ -24,6 +27,7 @@ pub(crate) struct Buffers {
     /// Empty if no value is null.
     nulls: PyBackedBytes,
     data: PyBackedBytes,
+    /// For texts: the start of each value in `data`, and the end of the last, as `i64`.
     offsets: PyBackedBytes,
 }
 
@@ -37,6 +41,7 @@ impl<'py> FromPyObject<'_, 'py> for InputColumn {
             let values = objects.try_iter()?.map(|object| Value::read(&object?, &timezone));
             return values.collect::<PyResult<_>>().map(InputColumn::Objects);
         }
+
         let (kind, nulls, data, offsets): (String, _, _, _) = column.extract()?;
         Ok(InputColumn::Typed(Buffers { kind: kind.parse().map_err(exception)?, nulls, data, offsets }))
     }
@@ -56,10 +61,12 @@ impl InputColumn {
 }
 
 impl Buffers {
+    /// The value in a row; `None` if the buffers are malformed.
     #[inline]
     fn get(&self, row: usize) -> Option<Scalar<'_>> {
         let word = |bytes: &[u8], at: usize| bytes.as_chunks::<8>().0.get(at).copied();
         let offset = |at| usize::try_from(i64::from_ne_bytes(word(&self.offsets, at)?)).ok();
+
         Some(match self.kind {
             _ if self.nulls.get(row) == Some(&1) => Scalar::Null,
             Kind::Bool => Scalar::Bool(*self.data.get(row)? != 0),
@@ -75,7 +82,7 @@ impl Buffers {
 /// Packs the rows of a frame by a schema.
 pub(crate) struct Packer<'s> {
     schema: &'s Schema,
-    /// Each with its index in the schema.
+    /// The columns of the frame, each with its index in the schema.
     columns: Vec<(usize, InputColumn)>,
     time_unit: Option<TimeUnit>,
     writable: &'s [usize],
@@ -142,6 +149,7 @@ impl OutputColumn {
         for value in values {
             nulls.push(u8::from(append(&mut data, kind, value).is_none()));
             match kind.fixed_bytes() {
+                // A null still takes its width in the data, as zeros.
                 Some(width) => data.resize(nulls.len() * width, 0),
                 None => offsets.extend((data.len() as i64).to_ne_bytes()),
             }
@@ -150,7 +158,7 @@ impl OutputColumn {
     }
 }
 
-/// `None` for null.
+/// Appends the bytes of a value. Returns `None`, and appends nothing, for a null.
 fn append(data: &mut Vec<u8>, kind: Kind, value: Scalar<'_>) -> Option<()> {
     match (kind, value) {
         (Kind::I32, _) => data.extend((value.as_i64()? as i32).to_ne_bytes()),

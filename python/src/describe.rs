@@ -61,6 +61,7 @@ impl MapInfo {
         let names = |indices: &[usize]| {
             Vec::from_iter(indices.iter().filter_map(|at| Some(schema.columns().get(*at)?.name.clone())))
         };
+
         Ok(MapInfo {
             key: map.key_name.clone(),
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
@@ -124,6 +125,8 @@ impl From<OutputStatus> for OutputInfo {
     fn from(output: OutputStatus) -> Self {
         let width = output.elements.len();
         let is_classifier = output.standard_name.as_deref() == Some("probabilities");
+
+        // An output has labels of its own unless its elements are just named `0`, `1` and so on.
         let is_position = |(at, label): (usize, &String)| *label == at.to_string();
         let has_labels = !output.classes.is_empty() || !output.elements.iter().enumerate().all(is_position);
         let labels = if is_classifier { output.classes } else { output.elements };
@@ -133,6 +136,7 @@ impl From<OutputStatus> for OutputInfo {
             (false, 1) => stem.clone(),
             (false, _) => format!("{stem}[{label}]"),
         };
+
         OutputInfo {
             name: output.name,
             kind: output.kind,

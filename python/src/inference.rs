@@ -1,4 +1,5 @@
-//! Column types from a sample, by the rules of [`Observed`].
+//! Infers column types from a sample of a data frame. The rules are those of [`Observed`], which Python calls
+//! through these functions instead of repeating them.
 
 use embergrid_base::row::{Kind, Observed};
 use pyo3::prelude::*;

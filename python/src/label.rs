@@ -1,4 +1,5 @@
-//! Class labels.
+//! Exposes the grid's rules for the class labels of classifiers, so that Python names and picks classes as
+//! the nodes do.
 
 use pyo3::prelude::*;
 

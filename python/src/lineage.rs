@@ -1,4 +1,7 @@
-//! The lineage of scores: the model version that computed them, or the reason why they are null.
+//! The lineage of scores for Python: the model version that computed them, or the reason why they are null.
+//!
+//! A *binding* scores the rows of a map with a model, into one or more columns. The SDK reports lineage by
+//! binding. Python gets it by score column for one row, and as two more columns per binding for a data frame.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +9,7 @@ use embergrid_client::{Binding, Kind, Put, Row, Scalar, Unscored};
 
 use crate::columns::OutputColumn;
 
-/// The origin of one row's scores.
+/// The provenance of one row's scores.
 #[derive(Default)]
 pub(crate) struct Origin<'a> {
     /// The bindings that have scored it, with the version of their model.
@@ -24,11 +27,11 @@ impl<'a> Origin<'a> {
     }
 
     fn new(versions: impl Iterator<Item = (&'a Binding, u32)>, unscored: &'a [Unscored]) -> Self {
-        // Version 0 stands for a refusal.
+        // Version 0 means that the model has refused the row.
         Origin { scored: versions.filter(|(_, version)| *version > 0).collect(), unscored }
     }
 
-    /// By score column.
+    /// The version of the model behind each score column.
     pub(crate) fn model_versions(&self) -> BTreeMap<&'a str, u32> {
         let each = |&(binding, version): &(&'a Binding, u32)| {
             binding.columns.iter().map(move |column| (column.as_str(), version))
@@ -36,7 +39,7 @@ impl<'a> Origin<'a> {
         self.scored.iter().flat_map(each).collect()
     }
 
-    /// The reasons, by score column.
+    /// The reason for each score column that is null.
     pub(crate) fn reasons(&self) -> BTreeMap<&'a str, &'a str> {
         let each = |unscored: &'a Unscored| {
             unscored.columns.iter().map(|column| (column.as_str(), unscored.reason.as_str()))
@@ -49,12 +52,14 @@ impl<'a> Origin<'a> {
         self.unscored.first().map(|unscored| unscored.reason.as_str())
     }
 
+    /// The model that has scored the row for a binding, as `name@version`.
     fn model(&self, of: &Binding) -> Option<String> {
         let (binding, version) = self.scored.iter().find(|(binding, _)| binding.name == of.name)?;
         Some(format!("{}@{version}", binding.model))
     }
 
-    /// Empty for a score, and not null: `dropna` would drop the rows that have one.
+    /// The reason why a binding has not scored the row. If it has, the text is empty and not null, or else
+    /// `dropna` in pandas would drop the scored rows.
     fn reason(&self, of: &Binding) -> &'a str {
         self.unscored
             .iter()

@@ -1,4 +1,8 @@
-//! The operations of a map.
+//! The native half of a map in Python.
+//!
+//! Each method converts its Python arguments while it holds the GIL, and returns a lazy [`Call`] of the Rust
+//! SDK, which runs without it. Results are wrapped in types such as [`PyPut`], which become Python objects
+//! once the caller takes them.
 
 use std::time::Duration;
 
@@ -92,12 +96,14 @@ impl Map {
         let map = self.map.clone();
         let no_zone = py.None().into_bound(py);
         let description = map.description();
+
         let mut entries = Vec::with_capacity(rows.len());
         for (PyKey(key), row, version) in rows {
             let packed = pack(&description, &key, &row, &no_zone, None)?;
             let condition = version.map(RowVersion).map_or(Condition::Absent, Condition::Version);
             entries.push((key, packed, condition.into()));
         }
+
         Ok(Call::new(async move { Ok(by_key(map.set_all_raw_with(&entries).await?, |put| put.version.0)) }))
     }
 
@@ -250,11 +256,14 @@ impl Map {
                 Some(0) => Vec::new(),
                 _ => map.query(predicate, limit).await?.all().await?,
             };
+
+            // A binding that has scored none of the rows may be missing from the cached description.
             let known = map.description();
-            // A binding that has scored none of the rows may be unknown so far.
             let mut unscored = rows.iter().flat_map(|(_, row)| &row.unscored);
-            let is_known = unscored.all(|of| known.bindings.iter().any(|binding| binding.name == of.binding));
-            table(&*if is_known { known } else { map.refresh().await? }, &rows)
+            let is_known = unscored
+                .all(|unscored| known.bindings.iter().any(|binding| binding.name == unscored.binding));
+            let description = if is_known { known } else { map.refresh().await? };
+            table(&description, &rows)
         })
     }
 
@@ -342,8 +351,8 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
         .hint("leave the column out"))
 }
 
-/// The key, the columns or a plain map's `__value` and, if any key has one that is no column, `__affinity`;
-/// then the origin of the scores.
+/// Turns the result of a query into the columns of a data frame: the key; the map's columns, or `__value` for
+/// a plain map; `__affinity`, if a key has an affinity that is not a column; and the lineage of the scores.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
     let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();
@@ -353,6 +362,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
         key_kind(map, keys())?,
         keys().map(|key| Scalar::from(key.payload())),
     )];
+
     if let Some(schema) = &map.schema {
         let rows: Vec<_> =
             rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
@@ -366,12 +376,14 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
             rows.iter().map(|(_, row)| Scalar::Bytes(row.bytes())),
         ));
     }
+
     if map.schema.as_ref().is_none_or(|schema| schema.affinity().is_none())
         && keys().any(|key| key.affinity().is_some())
     {
         let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }
+
     table.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, &origins)));
     Ok(table)
 }
@@ -392,6 +404,7 @@ impl<'py> IntoPyObject<'py> for PyPut {
         let decisions = self.0.decisions.iter().map(|(column, value)| (column.as_str(), Scalar::Str(value)));
         let scores = self.0.scores.iter().flat_map(Score::values).chain(nulls).chain(decisions);
         let scores = value::to_dict(py, scores)?;
+
         (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late, self.0.missed)
             .into_bound_py_any(py)
     }

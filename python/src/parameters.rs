@@ -1,4 +1,5 @@
-//! SQL with parameters from Python. `embergrid/_parameters.py` is the other side.
+//! Converts Python objects to the parameters of SQL. Built-in scalars are read here. Any other object is
+//! first reduced to a simple form by `normalize` in `embergrid/_parameters.py`.
 
 use embergrid_base::row::{MAX_PARAMETER_VALUES, Parameter, Parameters};
 use embergrid_client::{Scalar, Timestamp, resource::Json};
@@ -46,11 +47,12 @@ fn read(objects: &Bound<'_, PyDict>, timezone: &Bound<'_, PyAny>) -> PyResult<Pa
     Ok(parameters)
 }
 
-/// A `ValueError` refuses the value.
+/// Converts one parameter, or one element of a list. A `ValueError` means that the value is refused.
 fn convert(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>, is_element: bool) -> PyResult<Parameter> {
     if let Some(value) = Value::builtin(object)? {
         return Ok(value.scalar().into());
     }
+
     let module = object.py().import("embergrid._parameters")?;
     let (form, plain): (String, Bound<'_, PyAny>) =
         module.call_method1("normalize", (object, timezone))?.extract()?;
@@ -59,7 +61,8 @@ fn convert(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>, is_element: b
             Err(PyValueError::new_err("a list holds single values, not lists or vectors"))
         }
         "list" if plain.len()? > MAX_PARAMETER_VALUES => Err(PyValueError::new_err(format!(
-            "the list has {} values, but the limit is {MAX_PARAMETER_VALUES}: divide it among several requests",
+            "the list has {} values, but the limit is {MAX_PARAMETER_VALUES}: divide it among several \
+             requests",
             plain.len()?
         ))),
         "list" => {

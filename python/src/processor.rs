@@ -1,4 +1,5 @@
-//! The results of entry processors, of batches on keys, and of jobs.
+//! Converts results of the SDK to tuples and JSON for Python: those of entry processors (WebAssembly modules
+//! that run on a row), of batches on keys, and of jobs.
 
 use embergrid_client::{Invoked, Result, report::job::Job, resource::Json};
 

@@ -1,4 +1,11 @@
 //! Runs the SDK's futures for blocking callers and for event loops.
+//!
+//! Every request is a [`Call`]: a future that has not been polled. A blocking caller drives it on its own
+//! thread with [`Runtime::wait`]. An event loop has [`Runtime::start`] spawn it, and watches the socket of
+//! its [`Completions`] to learn when the result is ready.
+//!
+//! No thread of the runtime ever attaches to the interpreter. So a result stays a Rust value until a Python
+//! thread takes it.
 
 use std::{
     io::{Read, Write},
@@ -54,15 +61,19 @@ impl Call {
 #[pyclass(frozen)]
 pub(crate) struct Runtime {
     tokio: &'static tokio::runtime::Runtime,
+    /// The thread that polls the runtime while no caller does.
     driver: Thread,
     /// Each started call holds a clone until it ends.
     started: Arc<()>,
 }
 
 impl Runtime {
+    /// Creates a runtime, and a thread that runs `drive`. The `Weak` lets that thread count the started
+    /// calls.
     fn driven_by(drive: fn(&tokio::runtime::Runtime, Weak<()>)) -> PyResult<Self> {
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let tokio = &*Box::leak(Box::new(tokio));
+
         let started = Arc::new(());
         let counted = Arc::downgrade(&started);
         let driver = thread::Builder::new().name("embergrid".into()).spawn(move || drive(tokio, counted))?;
@@ -114,11 +125,13 @@ impl Runtime {
         let slot = reply.clone();
         let notice = Notice { queue: completions.0.clone(), id };
         let started = self.started.clone();
+
         let task = self.tokio.spawn(async move {
             let _guards = (notice, started);
             let reply = request.await;
             *slot.lock() = Some(reply);
         });
+
         self.driver.unpark();
         Ok(Task { reply, _running: ForkSafe::new(AbortOnDrop(task.abort_handle())) })
     }
@@ -229,6 +242,7 @@ impl<T> Deref for ForkSafe<T> {
 impl<T> Drop for ForkSafe<T> {
     fn drop(&mut self) {
         if self.process != process::id() {
+            // The leaked reference keeps the count above zero.
             std::mem::forget(self.value.clone());
         }
     }

@@ -1,5 +1,5 @@
-//! The scores of a bulk load, as columns. They come from the replies or, after a replay, from the stored
-//! rows.
+//! The scores (model outputs) of a bulk load, as the columns of a data frame. They come from the replies to
+//! the puts or, for rows that a backfill has scored afterwards, from the stored rows.
 
 use embergrid_client::{Description, Put, Result, Row, RowRef, Scalar};
 use pyo3::prelude::*;
@@ -51,6 +51,7 @@ impl Scores {
         if with_lineage {
             columns.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, origins)));
         }
+
         let mut unscored =
             origins.iter().enumerate().filter_map(|(row, origin)| Some((row, origin.first_reason()?)));
         let nulls = unscored.next().map(|(row, reason)| (1 + unscored.count(), row, reason.to_owned()));

@@ -1,4 +1,5 @@
-//! A `SELECT` and its result: batch by batch as columns or dicts, or all at once as dicts.
+//! A `SELECT` and its result for Python: batch by batch as the columns of a data frame or as dicts, or all at
+//! once as dicts.
 
 use std::sync::Arc;
 
@@ -109,10 +110,9 @@ impl<'py> IntoPyObject<'py> for Dicts {
         for batch in self.batches {
             for row in batch.values().map_err(exception)?.chunks(names.len()) {
                 let dict = PyDict::new(py);
-                names
-                    .iter()
-                    .zip(row)
-                    .try_for_each(|(name, value)| dict.set_item(name, to_python(py, *value)?))?;
+                for (name, value) in names.iter().zip(row) {
+                    dict.set_item(name, to_python(py, *value)?)?;
+                }
                 dicts.append(dict)?;
             }
         }

@@ -1,5 +1,7 @@
-//! Cancel-safe subscriptions: waiting for an event and taking it are two steps, so a cancelled wait loses
-//! none.
+//! Subscriptions to the changes of a map, for Python.
+//!
+//! A task reads the SDK's subscription ahead into a bounded queue. Python waits for an event with `ready`,
+//! and removes it with `take`. These are two steps so that a cancelled wait loses no event.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +32,7 @@ struct Inbox {
 
 struct Delivery {
     event: Event,
-    /// Resumes after the event.
+    /// The token from which a new subscription resumes after this event.
     token: Option<String>,
 }
 
@@ -46,6 +48,8 @@ impl Subscription {
         let (sender, events) = mpsc::channel(READ_AHEAD);
         let inbox = Arc::new(Inbox { events: Mutex::new(events), changed: Notify::new() });
         let filled = inbox.clone();
+
+        // The task ends after it has passed on an error, or when the queue is closed.
         let reader = tokio::spawn(async move {
             let mut is_open = true;
             while is_open {
@@ -55,6 +59,7 @@ impl Subscription {
                 filled.changed.notify_waiters();
             }
         });
+
         Subscription {
             inbox: ForkSafe::new(inbox),
             reader: ForkSafe::new(AbortOnDrop(reader.abort_handle())),
@@ -78,6 +83,7 @@ impl Subscription {
     fn take(&self, py: Python<'_>) -> PyResult<Option<(Option<String>, Py<PyAny>)>> {
         let Ok(next) = self.inbox.events.lock().try_recv() else { return Ok(None) };
         let Delivery { event, token } = next.map_err(exception)?;
+
         let key =
             value::to_python(py, event.key.as_ref().map_or(Scalar::Null, |key| Scalar::from(key.payload())))?;
         let affinity = event.key.as_ref().and_then(|key| key.affinity());

@@ -1,5 +1,5 @@
-//! The access token of a Python supplier. No thread of this module may call Python, so `embergrid/_tokens.py`
-//! polls the supplier.
+//! An access token that a Python function supplies. The SDK reads its token on threads that must not call
+//! Python. So `embergrid/_tokens.py` polls the function and stores the token here, where the SDK finds it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,9 @@
-//! Single values, keys and rows between Python and the SDK.
+//! Converts single values, keys and rows between Python and the SDK.
+//!
+//! Built-in scalars are read here. Any other object, such as a `datetime`, is first reduced to a simple form
+//! by `normalize` in `embergrid/_values.py`. Some functions return nested results: the outer error is a
+//! Python exception that ends the call, and the inner one refuses only this value, so that the other rows of
+//! a batch can go on.
 
 use embergrid_base::row::VectorRef;
 use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp};
@@ -31,6 +36,7 @@ impl Value {
         if let Some(value) = Value::builtin(object)? {
             return Ok(value);
         }
+
         let normalized = values(object.py())?.call_method1("normalize", (object, timezone))?;
         let (form, plain): (String, Bound<'_, PyAny>) = normalized.extract()?;
         match form.as_str() {
@@ -87,7 +93,7 @@ fn values(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
     py.import("embergrid._values")
 }
 
-/// NaN is null.
+/// Converts a float. NaN becomes null, as it stands for a missing value in a data frame.
 pub(crate) fn float(number: f64) -> Scalar<'static> {
     if number.is_nan() { Scalar::Null } else { Scalar::F64(number) }
 }
@@ -109,27 +115,32 @@ pub(crate) fn to_python(py: Python<'_>, value: Scalar<'_>) -> PyResult<Py<PyAny>
 
 pub(crate) fn to_dict<'py, 'a>(
     py: Python<'py>,
-    mut values: impl Iterator<Item = (&'a str, Scalar<'a>)>,
+    values: impl Iterator<Item = (&'a str, Scalar<'a>)>,
 ) -> PyResult<Bound<'py, PyAny>> {
     let dict = PyDict::new(py);
-    values.try_for_each(|(name, value)| dict.set_item(name, to_python(py, value)?))?;
+    for (name, value) in values {
+        dict.set_item(name, to_python(py, value)?)?;
+    }
     Ok(dict.into_any())
 }
 
+/// Makes a key. `affinity` is null, or a value that places keys in the same partition.
 pub(crate) fn key(payload: Scalar<'_>, affinity: Scalar<'_>) -> Result<Key> {
     // From 2^53 on several integers share one float.
     const EXACT: f64 = (1_u64 << 53) as f64;
     let refuse = |what, value| {
         Error::invalid(format!("the {what} is {value}")).hint("give an integer, a string or bytes")
     };
+
     let payload = match payload {
         Scalar::I64(number) => KeyRef::I64(number),
-        // One missing value turns a column of integers into floats.
+        // In pandas, one missing value turns a column of integers into floats.
         Scalar::F64(number) if number.fract() == 0.0 && number.abs() < EXACT => KeyRef::I64(number as i64),
         Scalar::Str(text) => KeyRef::Str(text),
         Scalar::Bytes(bytes) => KeyRef::Bytes(bytes),
         other => return Err(refuse("key", other)),
     };
+
     Ok(match affinity {
         Scalar::Null => Key::new(payload, None),
         Scalar::I64(number) => Key::new(payload, Some(number.to_string().as_bytes())),

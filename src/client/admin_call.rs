@@ -1,4 +1,5 @@
-//! Administrative calls.
+//! Makes administrative calls, such as applying a resource or starting a job. All of them share one gRPC
+//! method, which takes the name of the call and its request as JSON.
 
 use embergrid_api::{
     admin::{AdminCall, CallInfo, Effect},

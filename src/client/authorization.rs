@@ -1,4 +1,8 @@
 //! The access token of a client's calls.
+//!
+//! The user names a [`TokenSource`] in the options. [`Authorization`] is the gRPC interceptor that sends its
+//! token as a bearer header. A file or a supplier is read again for each call, so a token can be rotated
+//! while the client runs.
 
 use std::{
     fmt, fs,
@@ -113,23 +117,21 @@ impl Options {
         if may_be_rotated { Error { class: Class::Unavailable, ..error } } else { error }
     }
 
-    /// Names the token file in a refusal, if it has no token.
+    /// Extends a node's `unauthenticated` error by the reason why the token file gave no token, if that is
+    /// the case.
     pub(super) fn explain_refusal(&self, error: Error) -> Error {
-        let Some(file) = self.token_file().filter(|_| error.class == Class::Unauthenticated) else {
+        let Some(file) = self.token_file() else { return error };
+        if error.class != Class::Unauthenticated || !matches!(read_token(file), Ok(None)) {
             return error;
-        };
-        let fault = match read_token(file) {
-            Ok(None)
-                if file
-                    .file_name()
-                    .is_some_and(|name| name.to_string_lossy().parse::<AccessToken>().is_ok()) =>
-            {
-                "is given as a token, not as a path".to_owned()
-            }
-            Ok(None) => {
-                format!("{} {}", file.display(), if file.exists() { "is empty" } else { "does not exist" })
-            }
-            _ => return error,
+        }
+
+        // If the user has passed the token itself in place of a path, the message must not reveal it.
+        let is_token =
+            file.file_name().is_some_and(|name| name.to_string_lossy().parse::<AccessToken>().is_ok());
+        let fault = if is_token {
+            "is given as a token, not as a path".to_owned()
+        } else {
+            format!("{} {}", file.display(), if file.exists() { "is empty" } else { "does not exist" })
         };
         Error::new(error.class, format!("{}, but the token file {fault}", error.message))
             .hint("check the path, and that the secret is mounted there")
@@ -159,9 +161,11 @@ mod tests {
         let request = authorization.call(Request::new(())).unwrap();
         let header = request.metadata().get("authorization").unwrap();
         assert_eq!(header.to_str().unwrap(), format!("Bearer {}", token.reveal()));
+
         for shown in [format!("{options:?}"), format!("{authorization:?}"), format!("{request:?}")] {
             assert!(!shown.to_lowercase().contains("abab"), "{shown}");
         }
+
         let mut without = Authorization::of(&Options::new(["a:1"])).unwrap();
         assert!(without.call(Request::new(())).unwrap().metadata().is_empty());
     }
@@ -174,6 +178,7 @@ mod tests {
         let (reader, mut writer) = std::io::pipe().unwrap();
         writeln!(writer, "{}", token.reveal()).unwrap();
         drop(writer);
+
         let options = Options {
             token: Some(TokenSource::File(format!("/dev/fd/{}", reader.as_raw_fd()).into())),
             ..Options::new(["a:1"])

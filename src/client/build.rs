@@ -26,10 +26,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     println!("cargo::rerun-if-changed=proto");
     println!("cargo::rerun-if-changed=build.rs");
+
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).include_source_info(false).open_files(PROTOS)?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("embergrid.v1.bin"), compiler.encode_file_descriptor_set())?;
+
     let serialized = SERIALIZED.iter().fold(tonic_prost_build::configure(), |builder, message| {
         builder.type_attribute(
             format!(".inference.{message}"),
@@ -43,7 +45,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .build_transport(false)
         .bytes(".")
         .boxed(".inference.ModelInferRequest.InferInputTensor.contents")
-        // Rare, and large: without them an answer is a third as long.
+        // These fields are rare and large. Boxing them shrinks an answer to a third.
         .boxed(".embergrid.v1.Written.old")
         .boxed(".embergrid.v1.Written.row")
         // Written by hand: their operations and replies stay packed.

@@ -1,4 +1,8 @@
-//! Pending calls: callers that wait for the answers to their operations.
+//! The calls in flight on one connection.
+//!
+//! A *call* is a group of operations on rows that a caller submits and awaits together. Their answers arrive
+//! in any order, possibly from several nodes. The table collects them, and wakes the caller once, when the
+//! last one has come.
 
 use std::task::{Context, Poll, Waker};
 
@@ -25,7 +29,7 @@ struct Call {
     is_cancelled: bool,
 }
 
-/// The pending calls of one connection.
+/// The calls in flight on one connection. A call is identified by its index.
 #[derive(Debug, Default)]
 pub(super) struct CallTable(Slab<Call>);
 
@@ -46,6 +50,7 @@ impl CallTable {
         if call.missing > 0 {
             return None;
         }
+
         if call.is_cancelled {
             self.0.remove(caller.call as usize);
             return None;
@@ -59,6 +64,7 @@ impl CallTable {
         if pending.missing == 0 {
             return Poll::Ready(self.0.remove(call as usize).answers);
         }
+
         match &mut pending.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),

@@ -1,4 +1,5 @@
-//! gRPC channels.
+//! Opens gRPC channels to nodes, with the client's settings for TLS, keep-alive and flow control, and turns
+//! failures to connect into errors that name a remedy.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// less than the timeout of an operation, which leaves time to retry it on another connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nodes end a frame with the reply that exceeds the limit.
+/// The longest frame of replies. It is above the limit, because a node ends a frame only after the reply that
+/// exceeds it.
 const REPLY_FRAME_BYTES: usize = 2 * MAX_FRAME_BYTES;
 /// The longest reply to an administrative call. A revision log may have 16 MiB, beside the revisions that are
 /// in use.
@@ -51,6 +53,7 @@ fn endpoint(address: &str, options: &Options) -> Result<Endpoint> {
                 rest.trim_end_matches('/')
             )));
     }
+
     let scheme = if options.tls.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(|_| {
         Error::invalid(format!("`{address}` is not an address")).hint("addresses are written host:port")
@@ -60,6 +63,7 @@ fn endpoint(address: &str, options: &Options) -> Result<Endpoint> {
             Error::invalid(format!("the certificates for TLS cannot be used: {}", innermost(&error)))
         })?;
     }
+
     Ok(endpoint
         .connect_timeout(options.connect_timeout)
         .tcp_nodelay(true)
@@ -70,14 +74,21 @@ fn endpoint(address: &str, options: &Options) -> Result<Endpoint> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
+/// Explains a failed connection. A TLS failure is `invalid`, since retrying does not cure it; any other is
+/// `unavailable`.
 fn unreachable(address: &str, error: &tonic::transport::Error) -> Error {
     let cause = innermost(error);
     let message = format!("cannot reach {address}: {cause}");
     if cause.contains("CaUsedAsEndEntity") {
-        return Error::invalid(format!("the certificate of {address} is that of a CA, which cannot also identify a node")).hint(
-            "make a self-signed certificate with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE ..`, or sign one with that CA",
+        return Error::invalid(format!(
+            "the certificate of {address} is that of a CA, which cannot also identify a node"
+        ))
+        .hint(
+            "make a self-signed certificate with `openssl req -x509 -addext \
+             basicConstraints=critical,CA:FALSE ..`, or sign one with that CA",
         );
     }
+
     // The errors of rustls for a certificate that fails verification, and for a peer that does not speak TLS.
     match cause.contains("certificate") || cause.contains("corrupt message") {
         true => Error::invalid(message).hint(

@@ -1,4 +1,8 @@
-//! The client, and its connections to a cluster.
+//! [`Client`], the entry point of the SDK: connecting to a cluster, opening maps, and closing.
+//!
+//! A client reaches the cluster in two ways. Operations on rows go through a [`Connection`], which has a
+//! stream to each node. All other requests are ordinary gRPC calls on the [`UnaryChannel`], which leads to
+//! one node at a time.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -113,8 +117,11 @@ impl Client {
     /// sessions too, without waiting.
     pub async fn close(&self) {
         self.inner.is_closed.send_replace(true);
-        self.inner.connections.iter().for_each(Connection::refuse_new_calls);
+        for connection in &self.inner.connections {
+            connection.refuse_new_calls();
+        }
         self.inner.unary.close();
+
         for connection in &self.inner.connections {
             connection.close().await;
         }
@@ -125,8 +132,8 @@ impl Client {
         *self.inner.is_closed.borrow()
     }
 
-    /// Describes a map in order to decode an answer. The caller may get to that after `close`, and a write
-    /// that took effect must not be refused then: a client of its own asks.
+    /// Describes a map in order to decode an answer. The answer may be decoded after `close`, and a write
+    /// that took effect must not fail then. So a closed client asks through a temporary one.
     pub(super) fn describe_for_answer<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Description>> {
         Box::pin(async move {
             match self.describe(name).await {
@@ -163,6 +170,7 @@ impl Client {
                     sleep(backoff.next_delay(fastrand::u64(..))).await;
                 }
             };
+
             let connected = timeout(self.options().timeout, attempts).await;
             let silent =
                 || Error::unavailable(format!("no node answers at {}", self.options().addresses.join(", ")));

@@ -1,5 +1,8 @@
-//! A cache of the statements that sessions have declined, so that a repeated scan does not take two round
-//! trips.
+//! A cache of the SQL statements that nodes have declined to run on a session.
+//!
+//! A statement is first offered on the session, the stream that carries operations on rows. A node accepts it
+//! there only if it reads a few rows; otherwise the client sends it again as a stream of its own. The cache
+//! lets a repeated scan skip the first of these two round trips.
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,7 +40,9 @@ impl Declined {
         let hash = xxh3_64(text.as_bytes());
         let slot = &mut self.0.lock()[hash as usize % SLOTS];
         let skips = slot.hash == hash && slot.runs_left > 0;
-        slot.runs_left -= u32::from(skips);
+        if skips {
+            slot.runs_left -= 1;
+        }
         skips
     }
 }

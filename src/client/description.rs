@@ -1,4 +1,6 @@
-//! The description of a map: schema and bindings.
+//! The description of a map: what the client must know to encode its rows and to decode answers. That is
+//! mainly the schema and the *bindings*, which say which model scores the rows into which columns. A map
+//! handle caches the description, and fetches it again when an answer refers to something newer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,12 +58,14 @@ impl Description {
         let schema = present_schema(&wire.schemas)?;
         let former = wire.bindings.iter().flat_map(|binding| &binding.former);
         let former = former.map(|former| Arc::new(Binding::new(former.clone()))).collect();
+
         let label_names = wire
             .labels
             .iter()
             .flat_map(|label| time_columns(label).map(|(name, _)| name))
             .chain(wire.labels.iter().cloned());
         let label_columns = label_names.filter_map(|name| schema.as_ref()?.column(&name)).collect();
+
         Ok(Description {
             former,
             label_columns,

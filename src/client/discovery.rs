@@ -1,4 +1,5 @@
-//! Finding a node that answers, among several addresses.
+//! Finds a node that answers, among several addresses. The client does so for its first connection, and again
+//! after a node has failed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,11 +17,13 @@ use crate::wire::{
     v1::{Topology, WatchTopologyRequest},
 };
 
-/// The delay between connection attempts. A node that was stopped or cut off accepts connections, and then is
-/// silent.
+/// The delay before the next address is tried as well. An attempt may take long to fail: a node that was
+/// stopped or cut off accepts connections, and then is silent.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-const CLIENT_CERTIFICATE: &str = "if the node has `tls.client_ca`, show a certificate of that CA: see EMBERGRID_CLIENT_CERT and EMBERGRID_CLIENT_KEY";
+/// The hint for a TLS connection that the node has closed without an answer.
+const CLIENT_CERTIFICATE: &str = "if the node has `tls.client_ca`, show a certificate of that CA: see \
+                                  EMBERGRID_CLIENT_CERT and EMBERGRID_CLIENT_KEY";
 
 /// A node that answers.
 #[derive(Debug)]
@@ -60,6 +63,7 @@ pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) ->
         } else if attempts.is_empty() {
             break;
         }
+
         tokio::select! {
             Some(attempt) = attempts.join_next() => match attempt {
                 Ok(Ok(found)) => return Ok(found),
@@ -69,6 +73,7 @@ pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) ->
             () = sleep(ATTEMPT_DELAY), if addresses.len() > 0 => {}
         }
     }
+
     Err(combine(failures))
 }
 

@@ -1,4 +1,9 @@
-//! PURE: operations, encoded once and sent any number of times.
+//! PURE: operations on rows, encoded once and sent any number of times.
+//!
+//! An operation may be retried, on another stream and under another tag (the id that its reply echoes). So
+//! the fields that never change are encoded as protobuf when the caller submits it, and the few others are
+//! put in front of those bytes for each attempt. Protobuf allows that, since a message is just a sequence of
+//! fields. The field numbers here are those of `Op` and `StatementOp` in `proto/`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use embergrid_base::session::Operation;
@@ -61,6 +66,8 @@ impl EncodedOp {
     pub(super) fn append_to(&self, ops: &mut Packed<3>, tag: u32, number: u64, cluster: u64) {
         let mut head = [0; MAX_HEAD_BYTES];
         let mut rest = &mut head[..];
+
+        // Protobuf omits fields with default values. The cluster is sent only if it is not the session's.
         if tag != 0 {
             encoding::uint32::encode(1, &tag, &mut rest);
         }
@@ -70,6 +77,7 @@ impl EncodedOp {
         if self.cluster != cluster {
             encoding::fixed64::encode(14, &self.cluster, &mut rest);
         }
+
         let len = MAX_HEAD_BYTES - rest.len();
         ops.push_packed(&head[..len], &self.bytes);
     }
@@ -117,6 +125,7 @@ impl<'a> OpEncoder<'a> {
             self.block = BytesMut::with_capacity(self.block_bytes.max(bytes));
             self.block_bytes = BLOCK_BYTES;
         }
+
         let block = &mut self.block;
         encoding::uint32::encode(3, &self.map.id, block);
         encoding::encode_key(4, WireType::LengthDelimited, block);
@@ -127,6 +136,7 @@ impl<'a> OpEncoder<'a> {
         if let Some(key) = self.idempotency_key {
             append_idempotency_key(block, key, occurrence());
         }
+
         EncodedOp {
             bytes: block.split().freeze(),
             cluster: self.map.cluster,

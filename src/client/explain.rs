@@ -1,4 +1,5 @@
-//! Explanations: the contribution of each feature to a score.
+//! Asks a node to explain a score: how much each feature has contributed to it. The row is either stored in a
+//! map, or sent with the request.
 
 use bytes::Bytes;
 use embergrid_api::{report::explanation::Explanation, resource::Json};
@@ -24,6 +25,7 @@ impl Map {
             key,
             score: column.map(str::to_owned),
         };
+
         let reply = self.client().call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).explain_row(request).await }
@@ -53,8 +55,11 @@ impl Client {
             first_row: first_row as u64,
             ..request(model, score)
         };
+
         let mut all = self.send_explain(part(model, &rows, 0)).await?;
-        // A slow model takes few rows at a time: larger requests would mostly be sent twice.
+
+        // A node may answer only the first rows of a request. The rest go to the same version of the model. A
+        // slow model takes few rows at a time, so larger requests would mostly be sent twice.
         let pinned = format!("{}@{}", all.model, all.model_version);
         let most = 2 * all.rows.len();
         while all.rows.len() < rows.len() {

@@ -1,4 +1,6 @@
-//! Jobs: long computations that run in the background of the cluster.
+//! Starts and inspects jobs: long computations over stored rows, which run in the background of the cluster.
+//! A scoring job runs a *binding* (a model that is attached to a map) on rows that are stored already. A
+//! *backfill* computes what those rows lack, such as features that were added later.
 
 use embergrid_api::{
     admin::{GetJob, ListJobs, StartBackfill, StartScoring},

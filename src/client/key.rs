@@ -1,4 +1,5 @@
-//! Conversions to keys.
+//! Converts Rust values to the keys of a map. A key is an integer, a text or bytes, with an optional
+//! *affinity*: keys with the same affinity are stored in the same partition.
 
 use embergrid_types::{Key, KeyRef, Result};
 

@@ -5,21 +5,23 @@
 //! primary of its partition, or through another node while the primary cannot be reached. Writes are
 //! idempotent: a retry, after a broken stream or after a failover, takes effect at most once.
 //!
-//! | to | call |
-//! |---|---|
-//! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::new`], [`Client::map`] |
-//! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`] |
-//! | load many rows or history, with a report | [`Map::load`], [`Loader`], [`Map::start_backfill`] |
-//! | write conditionally, or repeat a write | [`Map::set_with`], [`Map::remove_if`], [`Map::with_idempotency_key`] |
-//! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
-//! | aggregate, sort and project | [`Client::sql`] |
-//! | pass values to a condition or an update | [`Sql`] |
-//! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
-//! | follow changes | [`Map::subscribe`] |
-//! | score without storing | [`Map::predict`], [`Client::predict`] |
-//! | explain a score | [`Map::explain`], [`Client::explain`] |
-//! | score stored rows | [`Client::start_job`] |
-//! | define resources, roll out models, run the cluster | [`Client::call`] with a request of [`admin`] |
+//! The calls for each task:
+//!
+//! - Connect, and open a map: [`Client::connect`], [`Client::with_options`], [`Client::new`],
+//!   [`Client::map`].
+//! - Write rows and get their scores: [`Map::put`], [`Put::score`], [`Map::put_all`].
+//! - Load many rows or history, with a report: [`Map::load`], [`Loader`], [`Map::start_backfill`].
+//! - Write conditionally, or repeat a write: [`Map::set_with`], [`Map::remove_if`],
+//!   [`Map::with_idempotency_key`].
+//! - Read: [`Map::get`], [`Map::query`], [`Map::get_features`].
+//! - Aggregate, sort and project: [`Client::sql`].
+//! - Pass values to a condition or an update: [`Sql`].
+//! - Change some columns: [`Map::update_all`], [`Map::execute_on_key`].
+//! - Follow changes: [`Map::subscribe`].
+//! - Score without storing: [`Map::predict`], [`Client::predict`].
+//! - Explain a score: [`Map::explain`], [`Client::explain`].
+//! - Score stored rows: [`Client::start_job`].
+//! - Define resources, roll out models, run the cluster: [`Client::call`] with a request of [`admin`].
 //!
 //! # Deploying a model
 //!

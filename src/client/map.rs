@@ -1,4 +1,8 @@
-//! The map handle: encodes operations and decodes their results.
+//! [`Map`], the handle to one map, and the plumbing under its reads and writes, which are in other modules.
+//!
+//! The handle caches the map's [`Description`]: its schema and its bindings (the models that score its rows).
+//! It encodes operations with it, sends them over one of the client's connections, and decodes the answers.
+//! If an answer refers to a newer schema or an unknown binding, the description is fetched again.
 
 use std::sync::Arc;
 
@@ -156,8 +160,8 @@ impl Map {
         Ok(encoded)
     }
 
-    /// Sends operations with their occurrences; the answers come in their order. One that cannot be encoded
-    /// fails alone.
+    /// Sends operations, each with its occurrence (the number of earlier writes to its row under the
+    /// idempotency key). The answers come in their order. An operation that cannot be encoded fails alone.
     pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)]) -> Vec<Answer> {
         let mut encoder = self.encoder();
         let mut encoded = EncodedOps::with_capacity(ops.len());
@@ -168,8 +172,11 @@ impl Map {
                 Err(error) => refused.push((at, error)),
             }
         }
+
         let mut answers = self.call_all(encoded).await;
-        refused.into_iter().for_each(|(at, error)| answers.insert(at, Err(error)));
+        for (position, error) in refused {
+            answers.insert(position, Err(error));
+        }
         answers
     }
 
@@ -198,6 +205,7 @@ impl Map {
         if required.has_schema(&present) && required.has_bindings(&present) {
             return Ok(present);
         }
+
         let started = Instant::now();
         let mut backoff = RETRY;
         while started.elapsed() < self.client().options().timeout {
@@ -207,11 +215,15 @@ impl Map {
             }
             sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
+
         Err(Error::deadline(format!(
             "the answer has a schema of `{}` that the contacted node lacks",
             present.name
         ))
-        .hint("if this was a write, it has taken effect; `embergrid cluster status` shows which node is cut off"))
+        .hint(
+            "if this was a write, it has taken effect; `embergrid cluster status` shows which node is cut \
+             off",
+        ))
     }
 
     pub(super) async fn row(&self, stored: v1::Stored) -> Result<Row> {
@@ -232,6 +244,8 @@ impl Map {
     }
 }
 
+/// Encodes one operation. For a put, it checks the size of the row, and completes the key with the row's
+/// affinity column, which selects the partition.
 fn encode(
     (encoder, schema): &mut (OpEncoder<'_>, Option<Arc<Schema>>),
     key: impl IntoKey,
@@ -250,6 +264,7 @@ fn encode(
             key = row::with_affinity(key, row::RowRef::trusted(schema, &put.value)?)?;
         }
     }
+
     Ok(encoder.encode(key.packed(), verb, || occurrence(&key)))
 }
 
@@ -276,6 +291,7 @@ pub(super) fn scores(description: &Description, wire: Vec<v1::Score>) -> Result<
     if wire.is_empty() {
         return Ok(Vec::new());
     }
+
     let schema = description.require_schema()?;
     let named = |score: v1::Score| {
         let binding = binding(description, score.binding);

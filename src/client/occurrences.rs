@@ -1,5 +1,8 @@
-//! PURE: occurrences, which tell apart the writes to one row in a call with an idempotency key (protocol rule
-//! 85).
+//! PURE: numbers the writes to each row within one call.
+//!
+//! A node recognises a repeated write by its idempotency key and its row. One call may write a row twice
+//! under the same key, and the second write must not pass for a repeat. So each write carries its
+//! *occurrence*: the number of earlier writes to its row in the call (protocol rule 85).
 
 use std::collections::HashMap;
 

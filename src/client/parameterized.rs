@@ -1,4 +1,4 @@
-//! SQL with parameters.
+//! SQL with named parameters. The values travel beside the text, so callers need not quote or escape them.
 
 use embergrid_base::row::{Parameter, Parameters};
 

@@ -1,4 +1,5 @@
-//! Predictions: scores of rows that are not stored.
+//! Predictions: a deployed model scores rows that the caller sends, and nothing is stored. Many rows take
+//! several requests, whose outputs are concatenated.
 
 use bytes::Bytes;
 use embergrid_base::row::Schema;
@@ -73,6 +74,9 @@ impl Client {
     ) -> Result<Prediction> {
         let rows: Vec<Bytes> = rows.into_iter().map(Into::into).collect();
         let first = self.predict_part(model, schema, &rows, 0).await?;
+
+        // The node may have scored only the first rows. The rest go to the same version, even if an alias
+        // moves meanwhile.
         let pinned = format!("{}@{}", unversioned(model), first.version);
         let mut outputs = first.outputs;
         let mut done = first.rows as usize;
@@ -85,8 +89,11 @@ impl Client {
                 return Err(Error::internal("the node has scored no row"));
             }
             done += next.rows as usize;
-            outputs.iter_mut().zip(next.outputs).for_each(|(output, more)| append(output, more));
+            for (output, more) in outputs.iter_mut().zip(next.outputs) {
+                append(output, more);
+            }
         }
+
         Ok(Prediction {
             version: first.version,
             outputs: outputs.into_iter().map(output).collect::<Result<_>>()?,

@@ -1,4 +1,6 @@
-//! Entry processors: their deployment, their calls, and jobs that update all rows.
+//! Entry processors: WebAssembly modules that read and change one row atomically, on the node that owns it.
+//! This module deploys them, invokes them on keys, and starts the jobs that apply a processor or a SQL update
+//! to many rows.
 
 use bytes::Bytes;
 use embergrid_api::{
@@ -139,8 +141,8 @@ impl Map {
         options: UpdateJobOptions,
     ) -> Result<Job> {
         let v1::InvokeOp { processor, argument, .. } = invocation.0.clone();
-        // The argument was checked, so only an empty one is no JSON.
         let processor = Some(processor);
+        // The argument was checked, so only an empty one fails to parse.
         let argument = serde_json::from_str(&argument).ok();
         let update = StartUpdate { processor, argument, ..Default::default() };
         self.start_update(condition.into(), update, options).await
@@ -178,6 +180,7 @@ impl Map {
         UpdateJobOptions { decide_again, correct }: UpdateJobOptions,
     ) -> Result<Job> {
         self.check_no_idempotency_key()?;
+
         let (condition, parameters) = Sql::split(condition);
         let request = StartUpdate {
             map: self.name(),
@@ -190,6 +193,8 @@ impl Map {
             expected: self.expected().map(|map| (map.cluster, map.id)),
             ..update
         };
+
+        // The request id makes the client's own retries safe. A new call by the user has another id.
         self.client().call_as(Effect::Idempotent, request).await.map_err(|error| match error.class {
             Class::Unavailable | Class::Deadline => error.hint(
                 "the job may have started, and a second would update its rows again: list the jobs first",
@@ -213,6 +218,7 @@ fn merged(mut parameters: Parameters, others: &Parameters) -> Result<Parameters>
     Ok(parameters)
 }
 
+/// Moves the processor's return value out of an answer. It is empty for an error.
 fn take_value(answer: &mut Answer) -> String {
     match answer {
         Ok(reply::Answer::Written(written)) => std::mem::take(&mut written.value),

@@ -1,4 +1,5 @@
-//! Reads: `get` and its variants, `size`, `query`.
+//! The reads of a map. `get` and its variants are operations of the client's session, which sends each to the
+//! node that owns its key. `size` and `query` concern all partitions, and are gRPC calls to any one node.
 
 use std::collections::VecDeque;
 
@@ -115,7 +116,9 @@ impl Map {
             packed: true,
             ..Default::default()
         };
-        let replies = Some(self.open_query(request).await?).filter(|_| limit != Some(0));
+
+        let replies = self.open_query(request).await?;
+        let replies = (limit != Some(0)).then_some(replies);
         Ok(Rows { map: self.clone(), replies, ready: VecDeque::new() })
     }
 
@@ -137,7 +140,9 @@ impl Map {
         let request = v1::QueryRequest { map: self.name(), only_keys: true, ..Default::default() };
         let mut replies = self.open_query(request).await?;
         while let Some(reply) = replies.message().await.map_err(from_status)? {
-            reply.rows.into_iter().try_for_each(|row| take(map::key(row.key)?))?;
+            for row in reply.rows {
+                take(map::key(row.key)?)?;
+            }
         }
         Ok(())
     }
@@ -171,6 +176,7 @@ impl Rows {
                 };
                 return Ok(Some((map::key(next.key)?, self.map.row(stored).await?)));
             }
+
             let Some(replies) = &mut self.replies else { return Ok(None) };
             match replies.message().await.map_err(from_status)? {
                 Some(reply) => self.ready = reply.rows.into(),
@@ -189,6 +195,7 @@ impl Rows {
     }
 }
 
+/// The row in the answer to a `get`; `None` if the key has none.
 fn stored(answer: reply::Answer) -> Result<Option<v1::Stored>> {
     match answer {
         reply::Answer::Stored(stored) => Ok(Some(stored)),

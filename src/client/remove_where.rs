@@ -1,4 +1,5 @@
-//! Removal by a predicate: a query, and a compare-and-remove for each of its rows.
+//! Removes the rows that satisfy a predicate. The client queries them, and removes each one on the condition
+//! that it has not changed since.
 
 use embergrid_types::{Error, Key, Result};
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +15,7 @@ const BATCH_ROWS: usize = 1_024;
 pub struct Removal {
     /// Rows that were removed.
     pub removed: u64,
-    /// Rows that matched, but were written, scored or removed by others before their turn.
+    /// Rows that matched, but were written, scored or removed by others before this call reached them.
     pub skipped: u64,
 }
 
@@ -29,6 +30,7 @@ impl Map {
         if predicate.text.trim().is_empty() {
             return Err(Error::invalid("the condition is empty").hint("write `true` to remove all rows"));
         }
+
         let rows = self.query_for_removal(predicate).await?;
         let mut removal = Removal::default();
         match self.remove_rows(rows, &mut removal).await {
@@ -57,6 +59,7 @@ async fn next_batch(rows: &mut Rows) -> Result<Option<Vec<(Key, Verb)>>> {
     while batch.len() < BATCH_ROWS
         && let Some((key, row)) = rows.next().await?
     {
+        // Scoring a row does not change its version, so its bytes are compared too.
         let expected_version = Some(row.version.0);
         let expected_value_hash = Some(xxh3_64(row.bytes()));
         batch.push((

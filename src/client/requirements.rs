@@ -1,4 +1,7 @@
-//! Decoding requirements: the schema and the bindings that the description of a map needs for an answer.
+//! Decides whether the cached description of a map can decode an answer.
+//!
+//! Rows and scores name their schema and their bindings (the models that score the map) only by id. If the
+//! cached description lacks one of them, the map handle must fetch it again.
 
 use embergrid_base::row::written_under;
 use embergrid_types::SchemaId;
@@ -10,7 +13,7 @@ use crate::wire::v1;
 /// The latest schema and the bindings that some rows or scores refer to.
 #[derive(Default)]
 pub(super) struct Requirements {
-    /// It means nothing for a plain map.
+    /// The latest schema. It is meaningless for a plain map, whose values are opaque bytes.
     schema: Option<SchemaId>,
     bindings: SmallVec<[u32; 4]>,
 }
@@ -18,14 +21,18 @@ pub(super) struct Requirements {
 impl Requirements {
     pub(super) fn of_rows<'a>(rows: impl IntoIterator<Item = &'a v1::Stored>) -> Self {
         let mut all = Requirements::default();
-        rows.into_iter().for_each(|row| all.add_row(row));
+        for row in rows {
+            all.add_row(row);
+        }
         all
     }
 
     pub(super) fn of_writes<'a>(writes: impl IntoIterator<Item = &'a v1::Written>) -> Self {
         let mut all = Requirements::default();
         for written in writes {
-            written.old.iter().for_each(|old| all.add_row(old));
+            if let Some(old) = &written.old {
+                all.add_row(old);
+            }
             all.schema = all.schema.max(Some(SchemaId(written.context_schema)));
             for score in &written.scores {
                 all.schema = all.schema.max(Some(SchemaId(score.schema)));
@@ -37,7 +44,9 @@ impl Requirements {
 
     fn add_row(&mut self, row: &v1::Stored) {
         self.schema = self.schema.max(written_under(&row.value));
-        row.lineage.iter().for_each(|from| self.add_binding(from.binding));
+        for lineage in &row.lineage {
+            self.add_binding(lineage.binding);
+        }
     }
 
     fn add_binding(&mut self, id: u32) {

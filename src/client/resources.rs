@@ -1,4 +1,5 @@
-//! Resources of all kinds: apply, get, list and delete.
+//! Applies, gets, lists and deletes *resources*: the objects that users define, such as maps, models and
+//! users. Each has a kind, a name, a spec that the user writes, and a status that the cluster reports.
 
 use embergrid_api::{
     admin::{Apply, Delete, Effect, Get, List},
@@ -44,7 +45,7 @@ impl Client {
         Ok(self.call(Delete { kind: kind.to_owned(), name: name.to_owned() }).await?.leftovers)
     }
 
-    /// Makes an apply that has a target.
+    /// Applies a request that defines exactly one resource, and returns the result for it.
     pub(super) async fn apply_one(&self, effect: Effect, request: Apply) -> Result<Applied> {
         let applied = self.call_as(effect, request).await?.applied.pop();
         applied.ok_or_else(|| Error::internal("the node has applied no resource"))

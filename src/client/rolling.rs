@@ -1,4 +1,8 @@
-//! Rolling features: reading them, forgetting entities, and dry runs.
+//! Reads and forgets rolling features, and makes dry runs of puts.
+//!
+//! A *rolling feature* is an aggregate over the earlier events of an *entity*, such as the number of a card's
+//! payments in the last hour. The grid computes it from the entity's *window state*, a stored summary of
+//! those events. A map's *context* may add the windows of other entities, such as the merchant.
 
 use std::time::Duration;
 
@@ -72,11 +76,13 @@ impl Map {
         if description.entity(entity).is_none() {
             description = self.refresh().await?;
         }
-        let value = match entity.zip(description.entity(entity)) {
-            Some((name, known)) if known.is_bytes => parse_entity(name, Kind::Bytes, &value)?,
+
+        let value = match (entity, description.entity(entity)) {
+            (Some(name), Some(known)) if known.is_bytes => parse_entity(name, Kind::Bytes, &value)?,
             _ => value.into(),
         };
         let row = self.call_for_row(Key::of_entity(&value)?, Verb::Features(op)).await?;
+
         // The reply may have brought a newer description, with more features.
         row.retain_features(
             self.description().entity(entity).map(|known| &*known.features).unwrap_or_default(),
@@ -118,6 +124,7 @@ impl Map {
             entities: Some(entities),
             entity_name: entity_name.map(str::to_owned),
         };
+
         let reply = self.client().call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).forget(request).await }

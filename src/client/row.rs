@@ -1,4 +1,5 @@
-//! Stored rows, whose columns are read by name.
+//! A row as the client has read it: the packed bytes, the schema by which its columns are found by name, and
+//! its *lineage*, which says which model version computed each score.
 
 use std::sync::Arc;
 
@@ -18,17 +19,17 @@ use crate::wire::v1;
 pub struct Row {
     /// The row's version: every write changes it.
     pub version: RowVersion,
-    /// The origin of the row's scores.
+    /// The provenance of the row's scores.
     pub lineage: Vec<Lineage>,
     /// The reason for each null score.
     pub unscored: Vec<Unscored>,
-    /// Of a row that an update returns: as [`Put::ignored`](crate::Put::ignored).
+    /// For a row that an update returns, the same as [`Put::ignored`](crate::Put::ignored).
     pub ignored: Vec<String>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
 }
 
-/// The origin of a stored score.
+/// The provenance of a stored score.
 #[derive(Clone, Debug)]
 pub struct Lineage {
     /// The binding that stored it. For a former definition, only the id, the names and the columns are known.
@@ -107,11 +108,13 @@ impl Row {
                 || [CREATED, ADMITTED, LABELS_ADMITTED].contains(&column.name.as_str())
                 || features.contains(&column.name)
         };
+
         let whole = self.columns()?;
         let all = whole.schema().columns();
         if all.iter().zip(whole.values()).all(|(column, value)| is_kept(column, &value)) {
             return Ok(self);
         }
+
         let (columns, values): (Vec<_>, Vec<_>) =
             all.iter().cloned().zip(whole.values()).filter(|(column, value)| is_kept(column, value)).unzip();
         let schema = Schema::new(whole.schema().id(), columns)?;

@@ -1,4 +1,6 @@
-//! Scores, and the bindings that compute them.
+//! Scores as the client receives them. A *binding* tells the grid to run a model on each row that is written
+//! to a map, and to store the outputs, the *scores*, in columns of that row. For each binding, an answer has
+//! a [`Score`], or an [`Unscored`] that says why its columns are null.
 
 use std::sync::Arc;
 
@@ -65,6 +67,8 @@ impl Score {
     /// `schema` is that of the score, or a later one.
     pub(super) fn new(mut wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Result<Self> {
         if wire.schema != schema.id().0 {
+            // The values name their columns by index in an earlier schema. Columns may have been inserted
+            // since.
             let indexes = Vec::from_iter(schema.columns_at(SchemaId(wire.schema)).map(|(index, _)| index));
             for value in &mut wire.values {
                 let unknown = || Error::internal("a score is for a column that its schema lacks");

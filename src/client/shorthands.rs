@@ -1,4 +1,6 @@
-//! Shorthands for the usual administrative calls on maps, models and bindings, and the deployment of models.
+//! Shorthands for the usual administrative calls on maps, models and *bindings*, which have a model score
+//! each row that is written to a map. Most of them build a request for [`Client::call`]. The deployment of a
+//! model has a gRPC method of its own, which streams its files.
 
 use bytes::Bytes;
 use embergrid_api::{
@@ -91,6 +93,8 @@ impl Client {
             reference: model.reference,
             is_reference_optional: model.is_reference_optional,
         };
+
+        // The upload is one stream: the head, and then the chunks of each file.
         let deployed = self.call_once(|channel| {
             let head = std::iter::once(Part::Head(head.clone()));
             let files = model.files.clone();
@@ -149,6 +153,7 @@ impl Client {
     pub async fn apply_binding_with(&self, definition: &str, force: bool) -> Result<(Applied, u64)> {
         let request = Apply::document("binding", definition).defining(BindingSpec::KIND, None);
         let applied = self.apply_one(Effect::Once, Apply { force, ..request }).await?;
+
         let binding = applied.resource.clone().typed::<BindingSpec>()?;
         let counted = async { self.map(&binding.spec.map).await?.unscored(&binding.name).await };
         match counted.await {

@@ -1,4 +1,9 @@
-//! `SELECT` over one map.
+//! Runs a `SELECT` over one map, and reads its result.
+//!
+//! A short statement is first offered on the *session*, the open stream that carries operations on rows,
+//! which saves a gRPC call. The node answers there if the statement reads few rows, and declines it
+//! otherwise. A declined statement is sent again as a gRPC stream of its own, and remembered so that its next
+//! runs skip the session.
 
 use std::sync::Arc;
 
@@ -72,6 +77,7 @@ impl Client {
     async fn sql_on_session(&self, request: &v1::SqlRequest) -> Result<Option<v1::SqlReply>> {
         // Connects a client that has not been used yet.
         self.channel().await?;
+
         // A random key spreads the statements over the nodes.
         let ops = smallvec![EncodedOp::statement(&Key::from(fastrand::i64(..)), request)];
         let connection = self.connection(&ops);
@@ -173,8 +179,10 @@ impl SqlBatch {
     /// `internal` if the node's reply is malformed.
     pub fn values(&self) -> Result<Vec<Scalar<'_>>> {
         let values = tuple::values(&self.values)?;
-        let is_whole = values.len().is_multiple_of(self.columns.len());
-        is_whole.then_some(values).ok_or_else(|| Error::internal("the node sent a part of a row"))
+        if !values.len().is_multiple_of(self.columns.len()) {
+            return Err(Error::internal("the node sent a part of a row"));
+        }
+        Ok(values)
     }
 
     /// Reads each row into a struct or a map, by the names of the columns.

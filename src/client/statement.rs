@@ -1,4 +1,5 @@
-//! A statement with its parameters and lookups.
+//! A SQL statement with its parameters and lookups. A *lookup* names a stored row whose columns the node
+//! turns into further parameters, which saves the client a read before the query.
 
 use bytes::Bytes;
 use embergrid_base::row::Parameter;

@@ -1,4 +1,9 @@
 //! Subscriptions: a snapshot of the rows that satisfy a predicate, then every change of them.
+//!
+//! One node streams the events, in batches of one partition each. The subscription keeps a *resume token*,
+//! which says how far the caller has read in each partition. If the stream breaks, it subscribes again from
+//! that token at another node. The token advances only when an event is returned to the caller, so no
+//! received event is skipped. *Markers* are events without a row, such as the end of the snapshot.
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration};
 
@@ -160,6 +165,7 @@ impl Map {
             positions: !what.token_each,
             kinds: kinds.collect::<Result<_>>()?,
         };
+
         let mut subscription = Subscription {
             map: self.clone(),
             request,
@@ -187,6 +193,7 @@ impl Subscription {
                 self.advance(&event, position);
                 return Ok(event);
             }
+
             let client = self.map.client().clone();
             client.unless_closed(self.receive()).await.inspect_err(|_| self.replies = None)?;
         }
@@ -230,6 +237,8 @@ impl Subscription {
         self.token.as_ref().map(ResumeToken::to_string)
     }
 
+    /// Moves the resume token past an event. A token from the node replaces it; a position updates it for one
+    /// partition.
     fn advance(&mut self, event: &Event, position: Option<Position>) {
         if let Some(signed) = &event.token {
             self.token = Some(ResumeToken { signed: signed.to_string(), ..ResumeToken::default() });
@@ -250,6 +259,7 @@ impl Subscription {
         Ok(())
     }
 
+    /// Resumes, or fails once the outage has lasted for `max_outage`.
     async fn resume_in_time(&mut self) -> Result<()> {
         let outage = self.broken_since.get_or_insert_with(Instant::now).elapsed();
         let resumed = timeout(self.max_outage.saturating_sub(outage), self.resume()).await;
@@ -274,6 +284,7 @@ impl Subscription {
             }
             sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
+
         if self.token.is_none() {
             // Without a token the subscription starts from the beginning.
             self.ready.push_back((marker(EventKind::Overrun, PartitionId::default(), None), None));
@@ -285,18 +296,19 @@ impl Subscription {
     fn check_not_refused(&self) -> impl Future<Output = Result<()>> + use<> {
         let options = self.map.client().options().clone();
         async move {
-            connect_any(&options.addresses, &options)
-                .await
-                .err()
-                .filter(|error| !error.is_transient())
-                .map_or(Ok(()), Err)
+            match connect_any(&options.addresses, &options).await {
+                Err(error) if !error.is_transient() => Err(error),
+                _ => Ok(()),
+            }
         }
     }
 
+    /// Decodes a batch into `ready`. A batch without events becomes one marker.
     async fn take(&mut self, reply: v1::SubscribeReply) -> Result<()> {
         let partition = PartitionId(u16::try_from(reply.partition).unwrap_or_default());
         let token: Option<Arc<str>> = (!reply.token.is_empty()).then(|| reply.token.as_str().into());
         let position = reply.position.as_ref().map(position);
+
         if reply.events.is_empty() {
             let kind = if reply.overrun {
                 EventKind::Overrun
@@ -310,10 +322,12 @@ impl Subscription {
             self.ready.push_back((marker(kind, partition, token), position));
             return Ok(());
         }
+
         let mut events = Vec::with_capacity(reply.events.len());
         for event in reply.events {
             events.push((self.event(event, partition).await?, None));
         }
+
         self.ready.extend(events);
         if let Some((last, after)) = self.ready.back_mut() {
             last.token = token;
@@ -333,6 +347,7 @@ impl Subscription {
             Some(v1::event::Old::OldStored(stored)) => Some(self.map.row(stored).await?),
             _ => None,
         };
+
         let key = Some(map::key(wire.key)?);
         let version = RowVersion(wire.version);
         Ok(Event { kind, partition, key, version, row, old, cause, token: None })

@@ -1,5 +1,9 @@
-//! Unary calls: all requests that are not operations of a session. They go to one node, and fail over to
-//! another.
+//! Ordinary gRPC calls: all requests other than the operations on rows, which travel on a session's streams.
+//!
+//! These calls share one channel to one node. When that node fails, the channel is replaced by one to the
+//! next node that answers. A call is retried if it has certainly not taken effect, or if it is safe to
+//! repeat. Each channel has a *generation*, so that many calls which fail together cause only one
+//! replacement.
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
@@ -72,6 +76,7 @@ impl Client {
         self.with_retries(call, Effect::Once).await
     }
 
+    /// Makes a call, and retries it until the timeout as far as its `effect` allows.
     pub(super) async fn with_retries<T, F>(&self, call: impl Fn(Channel) -> F, effect: Effect) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
@@ -84,6 +89,7 @@ impl Client {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
+
             let is_broken = is_broken(&status);
             let error = call_error(status);
             let may_retry = match &error {
@@ -93,6 +99,7 @@ impl Client {
             if is_broken || may_retry {
                 self.fail_over(generation).await;
             }
+
             let delay = backoff.next_delay(fastrand::u64(..));
             if !may_retry || started.elapsed() + delay >= self.options().timeout {
                 return Err(error.into());
@@ -124,6 +131,7 @@ impl Client {
         Box::pin(async move {
             let is_failed = |current: &Current| current.generation == generation;
             let Some(failed) = self.unary().current().filter(is_failed) else { return };
+
             let others = others(self.known_addresses(), &failed.address);
             if let Ok(Found { address, channel }) = connect_any(&others, self.options()).await
                 && let Some(current) = self.unary().0.lock().as_mut().filter(|current| is_failed(current))
@@ -148,7 +156,8 @@ pub(super) fn is_broken(status: &Status) -> bool {
     status.source().is_some()
 }
 
-/// A call that found no connection has not reached a node.
+/// Classifies a failure. A call has certainly had no effect if it found no connection, or if the node says
+/// so.
 fn call_error(status: Status) -> CallError {
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
     match status.metadata().contains_key(NOT_EXECUTED) || causes.any(|cause| cause.is::<ConnectError>()) {

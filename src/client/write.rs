@@ -1,4 +1,8 @@
-//! Writes: `put` and its conditional variants, `remove`, `set_ttl`, `execute_on_key`.
+//! The writes of a map: `put` and its conditional variants, `remove`, `set_ttl` and `execute_on_key`.
+//!
+//! Each method builds operations, sends them over the client's session, and decodes the answers. The answer
+//! to a put includes the row's *scores*: the outputs of the models that are bound to the map. Methods that
+//! end in `_raw` take packed bytes; the others pack a serde value by the map's schema.
 
 use std::{sync::Arc, time::Duration};
 
@@ -359,6 +363,7 @@ impl Map {
             Err(refusal) if matches!(refusal.class, Class::Invalid | Class::Outdated) => refusal,
             done => return done,
         };
+
         if !self.refresh().await.is_ok_and(|present| present.schema_id() != before) {
             return Err(refusal);
         }
@@ -394,6 +399,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         missed: written.missed,
         decisions: written.decisions.into_iter().map(|one| (one.column, one.value)).collect(),
     };
+
     if written.old.is_some() || !written.scores.is_empty() {
         let description = description.as_ref().map_err(Clone::clone)?;
         put.old = written.old.map(|old| map::row(description, *old));

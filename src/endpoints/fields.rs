@@ -1,4 +1,8 @@
-//! The JSON of a request, field by field.
+//! The JSON of an administrative request, split into its top-level fields.
+//!
+//! The request is untrusted, and decoding may take a multiple of its length in memory. So the number of
+//! fields and the length of each are checked before anything is decoded. Decoding field by field also lets an
+//! error name the field at fault.
 
 use std::cell::Cell;
 
@@ -22,12 +26,14 @@ impl Fields {
     pub fn parse(json: &[u8]) -> Result<Fields> {
         let mut fields = Fields::default();
         let mut added = Ok(());
+
         // Beyond the limit, one of the fields before is unknown or repeated, which `decode` refuses.
         let add = |name: &str, value: &RawValue| {
             if added.is_ok() && fields.0.len() < MAX_FIELDS {
                 added = fields.push(name, value);
             }
         };
+
         for_each_member(if json.is_empty() { b"{}" } else { json }, add).map_err(|error| {
             Error::invalid(format!("failed to parse the request: {error}")).hint("send a JSON object")
         })?;
@@ -40,14 +46,17 @@ impl Fields {
             + match name {
                 // Escapes may double the length of a text.
                 "documents" | "file" => 2 * MAX_DOCUMENT_BYTES,
+                // Base64 takes four characters for three bytes.
                 "module" => MAX_MODULE_BYTES / 3 * 4,
                 _ => 0,
             };
+
         let name = shown_name(name);
         if value.get().len() > most {
             return Err(Error::invalid(format!("`{name}` has more than the {most} bytes of JSON allowed"))
                 .hint("send less at a time"));
         }
+
         self.0.push((name, value.to_owned()));
         Ok(())
     }
@@ -81,9 +90,10 @@ fn refusal(error: &serde_json::Error, field: Option<&str>) -> Error {
     let text = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
     let text: String = text.strip_suffix(&position).unwrap_or(&text).chars().take(MAX_ERROR_CHARS).collect();
-    match field.filter(|name| !text.contains(&format!("`{name}`"))) {
-        Some(name) => Error::invalid(format!("`{name}`: {text}")),
-        None => Error::invalid(text),
+
+    match field {
+        Some(name) if !text.contains(&format!("`{name}`")) => Error::invalid(format!("`{name}`: {text}")),
+        _ => Error::invalid(text),
     }
 }
 

@@ -1,4 +1,7 @@
-//! Administrative calls as JSON, for gRPC and HTTP alike.
+//! The table through which the gRPC and HTTP servers make administrative calls.
+//!
+//! Each call has its own types of request and reply. An [`Endpoint`] hides them behind JSON, so a server
+//! needs no code for a particular call. The table is generated from the list of calls in `embergrid_api`.
 
 use embergrid_api::{
     admin::{AdminCall, CallInfo},

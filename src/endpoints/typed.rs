@@ -1,4 +1,6 @@
-//! The calls whose requests or replies the adapters handle as structs.
+//! The administrative calls whose requests or replies the protocol adapters handle as structs, and not as
+//! JSON. Each function only boxes the service's future, so that its code is compiled in this crate, which is
+//! optimised for size.
 
 use embergrid_api::{
     admin::{AllApplied, Apply, Delete, Get, Leftovers, List, Resources},

@@ -1,4 +1,8 @@
-//! The entry that a processor runs on.
+//! The entry that a processor runs on: its view of one row, from inside the WebAssembly sandbox.
+//!
+//! Values cross the boundary of the sandbox as MessagePack. A read takes two steps: an imported `get_*`
+//! function prepares a result and returns its length, and [`imports::receive`] copies it into the entry's
+//! buffer.
 
 use std::ptr;
 
@@ -113,6 +117,7 @@ impl Entry {
     fn decode<T: DeserializeOwned>(&mut self, len: usize, what: &str) -> Result<T> {
         self.buffer.resize(len, 0);
         imports::receive(&mut self.buffer);
+
         let reader = || Deserializer::from_read_ref(&self.buffer).with_human_readable();
         T::deserialize(&mut reader())
             .or_else(|_| serde_path_to_error::deserialize(&mut reader()))

@@ -1,4 +1,7 @@
 //! Finds the fields of a struct, so that only those columns are copied into the sandbox.
+//!
+//! Serde has no reflection, but a derived `Deserialize` passes the names of its fields to
+//! `deserialize_struct`. A fake deserializer catches them there, and returns them in its error.
 
 use std::fmt;
 
@@ -16,6 +19,7 @@ pub(crate) fn fields_of<T: DeserializeOwned>() -> Option<&'static [&'static str]
 /// A deserializer that fails at once, with the names that it was asked for.
 struct Probe;
 
+/// The error of a [`Probe`], with the names of the fields if the type is a struct.
 #[derive(Debug)]
 struct Found(Option<&'static [&'static str]>);
 

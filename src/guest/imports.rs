@@ -1,4 +1,8 @@
-//! The functions of the grid, as `docs/reference/processors.md` specifies them.
+//! The functions that a processor's WebAssembly module imports from the grid, as
+//! `docs/reference/processors.md` specifies them.
+//!
+//! A `get_*` function other than `get_time` returns only the length of its result, in bytes. [`receive`] then
+//! copies the result.
 
 #![allow(unsafe_code, reason = "calls across the boundary of the sandbox")]
 

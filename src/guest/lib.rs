@@ -69,11 +69,13 @@ pub fn run<A: DeserializeOwned, R: Serialize>(function: impl FnOnce(&mut Entry, 
             imports::send(imports::panic, info.to_string().replace('\n', " ").as_bytes())
         }))
     });
+
     thread_local! {
         /// Its buffers serve all calls of an instance: in an interpreter, an allocation takes as long as a
         /// small call.
         static ENTRY: RefCell<Entry> = const { RefCell::new(Entry::new()) };
     }
+
     ENTRY.with_borrow_mut(|entry| {
         let value = entry.argument().and_then(|argument| function(entry, argument));
         if let Err(Error(message)) = value.and_then(|value| entry.reply(&value)) {

@@ -1,4 +1,10 @@
-//! Incoming connections.
+//! Accepts the QUIC connections that other nodes dial.
+//!
+//! Each connection gets a task, which completes the handshake and checks the peer's *hello*: the first
+//! message, with the peer's identity and the purpose of the connection. A *probe* only asks which node
+//! listens here. Any other connection carries one *lane* (class of traffic) until it ends.
+//!
+//! Anyone can begin a handshake, so handshakes are limited in number and in duration.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,6 +39,7 @@ pub(super) async fn accept(shared: Arc<Shared>) {
             let _ = incoming.retry();
             continue;
         }
+
         match Arc::clone(&slots).try_acquire_owned() {
             Ok(slot) => drop(shared.spawn(receive(Arc::clone(&shared), incoming, slot))),
             Err(_) => {
@@ -51,13 +58,17 @@ async fn receive(shared: Arc<Shared>, incoming: Incoming, slot: OwnedSemaphorePe
         Ok(peer) => peer,
         Err(refusal) => return shared.incoming_ended(from, &refusal),
     };
+
     if let Err(refusal) = shared.refuse_duplicate(&peer).await {
         return shared.incoming_ended(from, &close_with(&peer.connection, refusal));
     }
+
+    // The peer is evidently up. Note its address, and close the connections to its earlier processes.
     shared.remotes.discover(&shared, peer.hello.peer.node, &peer.hello.address, from);
     if let Some(remote) = shared.remotes.find(peer.hello.peer.node) {
         remote.close_stale(peer.hello.process);
     }
+
     let ended = match peer.hello.purpose {
         Purpose::Probe => serve_probe(&shared, peer).await,
         Purpose::Lane(lane) => serve_lane(&shared, peer, lane, slot).await,
@@ -67,12 +78,14 @@ async fn receive(shared: Arc<Shared>, incoming: Incoming, slot: OwnedSemaphorePe
 
 /// Exchanges the first hellos.
 async fn greet(shared: &Shared, incoming: Incoming) -> Result<PeerConnection, Refusal> {
+    // A connection that is lost during the handshake has not shown that it comes from a node.
     let stranger = |refusal: Refusal| match refusal.reason {
         Reason::Lost => Refusal { reason: Reason::Stranger, ..refusal },
         _ => refusal,
     };
     let connection = incoming.accept().map_err(|error| stranger(error.into()))?;
     let connection = connection.await.map_err(|error| stranger(error.into()))?;
+
     let greeted = async {
         let mut hellos = HelloStream::new(connection.accept_bi().await?);
         let hello = hellos.receive().await?;
@@ -81,6 +94,7 @@ async fn greet(shared: &Shared, incoming: Incoming) -> Result<PeerConnection, Re
         own.borrow_and_update();
         Ok((hellos, hello, own))
     };
+
     match greeted.await {
         Ok((hellos, hello, own)) => Ok(PeerConnection { connection, hellos, hello, own }),
         Err(refusal) => Err(close_with(&connection, refusal)),
@@ -93,6 +107,7 @@ async fn serve_probe(shared: &Shared, mut peer: PeerConnection) -> Refusal {
     if let Err(refusal) = peer.hellos.send(&shared.hello(Purpose::Probe)).await {
         return close_with(connection, refusal);
     }
+
     match timeout(PROBE_TIMEOUT, connection.closed()).await {
         Ok(reason) => reason.into(),
         Err(_) => close_with(connection, Refusal::new(Reason::Done, "the probe was not closed in time")),
@@ -110,12 +125,16 @@ async fn serve_lane(
     let Some(remote) = shared.remotes.find(node) else {
         return close_with(&peer.connection, Refusal::new(Reason::Busy, "too many peers are not members"));
     };
+
+    // If both nodes dial a lane, the connection of the node with the lower id wins.
     if shared.me() < node && shared.remotes.dials(node, lane) {
         return close_with(&peer.connection, Refusal::new(Reason::Done, "the node with the lower id dials"));
     }
+
     if let Err(refusal) = peer.hellos.send(&shared.hello(Purpose::Lane(lane))).await {
         return close_with(&peer.connection, refusal);
     }
+
     drop(slot);
     remote.serve(shared, lane, peer).await
 }

@@ -1,4 +1,7 @@
-//! Calls: requests with a response and a deadline.
+//! Calls between nodes: requests with a response and a deadline.
+//!
+//! Each call has a bidirectional QUIC stream of its own. The caller sends two length-prefixed messages, a
+//! [`Head`] and the encoded request, and the callee replies with one, an encoded `Result`.
 //!
 //! If the link between two nodes is bad, a third one can *relay* their calls. It passes the request and the
 //! response on as bytes, and tells the callee who has called.
@@ -77,12 +80,14 @@ impl Request {
         if head.len() > MAX_HEAD_BYTES {
             return Err(Refusal::protocol("the header of a call is too long"));
         }
+
         let head = codec::decode(&head).map_err(Refusal::protocol)?;
         Ok(Request { head, body: messages.expect().await? })
     }
 }
 
-/// Encodes and frames a response.
+/// Encodes and frames a response. If that fails, as for a response above the lane's limit, the error is sent
+/// in its place.
 pub(super) fn frame_answer<A: Serialize>(answer: &Result<A>, lane: Lane) -> Vec<u8> {
     let mut framed = Vec::new();
     let frame = |answer: &Result<&A>, framed: &mut Vec<u8>| {
@@ -170,6 +175,7 @@ impl From<framing::Oversized> for Error {
     }
 }
 
+/// Sends a framed request on a new stream, and reads the response.
 async fn exchange(
     connection: &quinn::Connection,
     framed: Vec<u8>,
@@ -179,10 +185,12 @@ async fn exchange(
     let (send, receive) = connection.open_bi().await?;
     metrics.messages_sent.add(1);
     metrics.bytes_sent.add(framed.len() as u64);
+
     let mut request = ResetOnDrop(send);
     write(&mut request.0, framed).await?;
     // Fails if the peer has stopped the stream: then there will be no response either.
     let _ = request.0.finish();
+
     let answer = Messages::new(receive, lane.max_bytes()).expect().await?;
     metrics.messages_received.add(1);
     metrics.bytes_received.add(answer.len() as u64);

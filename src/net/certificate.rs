@@ -32,12 +32,14 @@ pub fn issue(authority_key: &str, names: Vec<String>) -> Result<Certified> {
     let make = || -> std::result::Result<Certified, rcgen::Error> {
         let authority_key = KeyPair::from_pem_and_sign_algo(authority_key, &PKCS_ECDSA_P256_SHA256)?;
         let issuer = Issuer::new(description(&authority_key), authority_key);
+
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut node = CertificateParams::new(names)?;
         node.distinguished_name.push(DnType::CommonName, "embergrid node");
         node.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         node.use_authority_key_identifier_extension = true;
+
         Ok(Certified { certificate: node.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     };
     make().map_err(failed)

@@ -1,4 +1,10 @@
-//! Dialling peers, and the exchange of hellos for as long as a connection lasts.
+//! Dials peers, and exchanges hellos with them for as long as a connection lasts.
+//!
+//! After the QUIC handshake, each side sends a *hello* with its identity (node, incarnation and cluster) and
+//! the purpose of the connection: to carry one *lane* (class of traffic), or only to *probe* which node
+//! listens at an address. Each side checks the other's hello, and closes the connection with a [`Refusal`] if
+//! a check fails. A node's identity can change, for example when it joins a cluster, so the stream of hellos
+//! stays open.
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
@@ -71,6 +77,7 @@ impl Shared {
                 },
             }
         };
+
         in_time(self.introduce(connection, Some(node), purpose)).await
     }
 
@@ -83,6 +90,7 @@ impl Shared {
         if matches!(resolved, Ok(Ok(found)) if found.contains(&at)) {
             return None;
         }
+
         head_start.await;
         in_time(self.connect(at)).await.ok().filter(|connection| identity::names(connection, node))
     }
@@ -145,11 +153,13 @@ impl Shared {
         // An unexpected node is only probed: a lane would replace the one that it has.
         let is_expected = expected.is_none_or(|expected| identity::names(connection, expected));
         let purpose = if is_expected { purpose } else { Purpose::Probe };
+
         let mut hellos = HelloStream::new(connection.open_bi().await?);
         let mut own = self.own.subscribe();
         own.borrow_and_update();
         hellos.send(&self.hello(purpose)).await?;
         let hello = hellos.receive().await?;
+
         self.check(connection, &hello, purpose)?;
         match expected {
             Some(expected) if expected != hello.peer.node => Err(Refusal::new(
@@ -175,6 +185,7 @@ impl Shared {
                 format!("it claims to be node {}, but its certificate names another node", hello.peer.node);
             return Err(Refusal::new(Reason::Identity, text));
         }
+
         self.hello(purpose).check(hello)
     }
 
@@ -196,15 +207,16 @@ impl Shared {
                 },
                 received = hellos.receive() => received.map(Some),
             };
-            let checked = received.and_then(|received| {
-                let Some(hello) = received else { return Ok(()) };
-                if hello.peer.node != first.peer.node {
-                    return Err(Refusal::protocol("a node has changed its id"));
+
+            let checked = match received {
+                Ok(Some(hello)) if hello.peer.node != first.peer.node => {
+                    Err(Refusal::protocol("a node has changed its id"))
                 }
-                self.hello(first.purpose).check(&hello)?;
-                publish(&hello);
-                Ok(())
-            });
+                Ok(Some(hello)) => self.hello(first.purpose).check(&hello).inspect(|()| publish(&hello)),
+                // This node has sent a hello, so there is nothing to check.
+                Ok(None) => Ok(()),
+                Err(refusal) => Err(refusal),
+            };
             if let Err(refusal) = checked {
                 return close_with(connection, refusal);
             }

@@ -1,4 +1,8 @@
 //! Detects a second process with the id of a running node, started from a copy of its data directory.
+//!
+//! When a new process connects under the id of a connected node, that node may simply have restarted. To tell
+//! the two cases apart, this node probes the address of the process that it knows. If that process still
+//! answers, the newcomer is refused, unless it has a later incarnation (start of the node).
 
 use std::time::Duration;
 
@@ -24,11 +28,14 @@ impl Shared {
         let known = self.remotes.find(peer.node).and_then(|remote| remote.other_process(process));
         // Two processes cannot listen at one address.
         let Some(at) = known.filter(|at| *at != newcomer.connection.remote_address()) else { return Ok(()) };
+
+        // A known process that does not answer is taken to have stopped.
         let Ok(Ok(other)) = timeout(PROBE_TIMEOUT, self.dial_at(at, Some(peer.node), Purpose::Probe)).await
         else {
             return Ok(());
         };
         close_with(&other.connection, Refusal::new(Reason::Done, "the node is known"));
+
         if other.hello.process == process || other.hello.peer.incarnation < peer.incarnation {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! Length-prefixed framing: each message follows its length, four bytes, little-endian.
+//! Length-prefixed framing for the streams between nodes: each message follows its length, four bytes,
+//! little-endian. [`append`] writes a message, and a [`Deframer`] splits received bytes into messages.
 
 use bytes::BytesMut;
 
@@ -27,6 +28,7 @@ pub(super) fn append<E: From<Oversized>>(
 ) -> Result<(), E> {
     let start = out.len();
     out.extend_from_slice(&[0; HEAD_BYTES]);
+
     let written = write(out).and_then(|()| head(out.len() - start - HEAD_BYTES, max).map_err(E::from));
     match written {
         Ok(head) => {
@@ -78,8 +80,11 @@ impl Deframer {
         if self.buffer.len() < HEAD_BYTES + bytes {
             return Ok(None);
         }
+
         let mut message = self.buffer.split_to(HEAD_BYTES + bytes);
         if bytes > MAX_RETAINED_BYTES {
+            // The parts of a split buffer share one allocation. Copying the rest lets it be freed with the
+            // message.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         Ok(Some(message.split_off(HEAD_BYTES)))

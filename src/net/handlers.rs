@@ -1,4 +1,8 @@
-//! Dispatch of incoming messages to their handlers.
+//! Dispatches the messages from other nodes to the handlers that higher layers have registered.
+//!
+//! A call, which is a request with a response, is found by its name and its lane (class of traffic). All
+//! one-way messages of a lane go to one handler. Each handler is wrapped in a closure that decodes its
+//! message, so the code that reads connections deals only in bytes.
 
 use std::{collections::HashMap, future::Future, pin::Pin, sync::Arc};
 
@@ -16,8 +20,11 @@ use super::{
     lane::Lane,
 };
 
+/// The future of a framed response.
 type Answering = Pin<Box<dyn Future<Output = Bytes> + Send>>;
+/// The handler of a call. It takes the caller and the encoded request.
 type Answer = Arc<dyn Fn(Peer, BytesMut) -> Answering + Send + Sync>;
+/// The handler of one-way messages. It fails if a message cannot be decoded.
 type Receive = Arc<dyn Fn(Peer, &[u8]) -> std::result::Result<(), Fault> + Send + Sync>;
 
 /// An encoded response with its [guard](Call::guard).
@@ -54,6 +61,7 @@ impl Handlers {
                     Ok(request) => handler(from, request).await,
                     Err(fault) => Err(Error::invalid(fault.to_string())),
                 };
+
                 let bytes = frame_answer(&answer, C::LANE);
                 match answer.ok().and_then(C::guard) {
                     Some(_guard) => Bytes::from_owner(Guarded { bytes, _guard }),
@@ -61,6 +69,7 @@ impl Handlers {
                 }
             })
         };
+
         self.answer.write().insert((C::NAME, C::LANE), Arc::new(answer));
     }
 
@@ -87,12 +96,17 @@ impl Handlers {
     /// Delivers a one-way message. False if no handler is registered.
     pub(super) fn deliver(&self, lane: Lane, from: Peer, message: &[u8]) -> std::result::Result<bool, Fault> {
         let receive = self.receive[lane as usize].read().clone();
-        receive.map_or(Ok(false), |receive| receive(from, message).map(|()| true))
+        match receive {
+            Some(receive) => receive(from, message).map(|()| true),
+            None => Ok(false),
+        }
     }
 
     /// Drops all handlers, and with them what they refer to.
     pub(super) fn clear(&self) {
         self.answer.write().clear();
-        self.receive.iter().for_each(|receive| *receive.write() = None);
+        for receive in &self.receive {
+            *receive.write() = None;
+        }
     }
 }

@@ -1,4 +1,8 @@
-//! The hello: the first message of both sides of a connection.
+//! The hello: the first message that each side sends on a connection between nodes.
+//!
+//! TLS has shown only that the peer knows the cluster's secret. The hello adds the version of its protocol,
+//! its identity and its address. A node refuses a peer with an incompatible version, with its own id, or from
+//! another cluster.
 
 use embergrid_types::{Incarnation, NodeId, codec};
 use serde::{Deserialize, Serialize};
@@ -68,6 +72,7 @@ impl Hello {
             let text = format!("versions {VERSION} and {version} of the peer protocol are incompatible");
             return Err(Refusal::new(Reason::Version, text));
         }
+
         let hello: Hello = codec::decode(rest).map_err(Refusal::protocol)?;
         if hello.address.len() > MAX_ADDRESS_BYTES || hello.address.contains(char::is_control) {
             return Err(Refusal::protocol("a hello without a valid address"));
@@ -79,6 +84,9 @@ impl Hello {
     pub(super) fn check(&self, other: &Hello) -> Result<(), Refusal> {
         let mine = self.peer;
         let others = other.peer;
+
+        // Of two processes with one id, the one with the earlier incarnation (start of the node) is the
+        // duplicate.
         if mine.node == others.node && mine.incarnation > others.incarnation {
             return Err(Refusal::duplicate(mine.node, &self.address));
         }
@@ -89,6 +97,7 @@ impl Hello {
             );
             return Err(Refusal::new(Reason::Itself, text));
         }
+
         if mine.cluster != 0 && others.cluster != 0 && mine.cluster != others.cluster {
             let text = format!(
                 "node {} belongs to the cluster {:016x}, node {} to {:016x}",
@@ -154,7 +163,8 @@ mod tests {
         assert_eq!(refusal.reason, Reason::Cluster);
         assert_eq!(
             refusal.text,
-            "node 0000000000000001 belongs to the cluster 0000000000000005, node 0000000000000002 to 0000000000000006"
+            "node 0000000000000001 belongs to the cluster 0000000000000005, node 0000000000000002 to \
+             0000000000000006"
         );
     }
 

@@ -38,6 +38,7 @@ impl Http {
         if let Some(ca) = ca {
             roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.as_bytes()).flatten());
         }
+
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::internal(format!("failed to set up TLS: {error}")))?
@@ -45,6 +46,7 @@ impl Http {
             .with_no_client_auth();
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+
         Ok(Http {
             client: Client::builder(TokioExecutor::new()).build(connector),
             authorization: login
@@ -56,6 +58,7 @@ impl Http {
     pub async fn request(&self, url: &str, form: Option<String>) -> Result<(StatusCode, serde_json::Value)> {
         let answer = tokio::time::timeout(TIMEOUT, self.exchange(url, form)).await;
         answer.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+            // Report the innermost cause, such as a refused connection.
             let mut cause: &dyn std::error::Error = &*error;
             while let Some(source) = cause.source() {
                 cause = source;
@@ -82,6 +85,7 @@ impl Http {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         let request = request.body(Full::from(form.unwrap_or_default()))?;
+
         let (head, body) = self.client.request(request).await?.into_parts();
         let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
         Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))

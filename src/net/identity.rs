@@ -58,6 +58,7 @@ impl Identity {
         let authority = authority(&seed).map_err(failed)?;
         let key = KeyPair::generate_for(&PKCS_ED25519).map_err(failed)?;
         let certificate = certificate(node, &key, &authority.issuer).map_err(failed)?;
+
         let mut roots = vec![authority.root.clone()];
         let mut chain = vec![certificate.clone()];
         if let Some(previous) = previous {
@@ -65,6 +66,7 @@ impl Identity {
             chain.push(authority.issued_by(&previous).map_err(failed)?);
             roots.push(previous.root);
         }
+
         let (server, client) = configs(roots, &chain, &key.serialize_der()).map_err(failed)?;
         let server = Arc::new(server);
         let client = Arc::new(client);
@@ -103,6 +105,7 @@ pub(super) fn peer_certificate(connection: &quinn::Connection) -> Option<Certifi
     chain.into_iter().next()
 }
 
+/// A certificate authority that is derived from a cluster secret.
 struct Ca {
     root: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
@@ -117,6 +120,7 @@ impl Ca {
     }
 }
 
+/// Derives the seed of the CA's key from a secret. PBKDF2 makes each guess of the secret slow.
 fn stretch(secret: &[u8]) -> [u8; 32] {
     let mut seed = [0; 32];
     pbkdf2::derive(
@@ -129,6 +133,7 @@ fn stretch(secret: &[u8]) -> [u8; 32] {
     seed
 }
 
+/// Derives a key that is the same in every process of one node. `context` names its purpose.
 fn of_node(context: &str, seed: &[u8; 32], node: NodeId) -> [u8; 32] {
     let material = [&seed[..], &node.0.to_le_bytes()].concat();
     blake3::derive_key(context, &material)
@@ -139,10 +144,12 @@ fn of_node(context: &str, seed: &[u8; 32], node: NodeId) -> [u8; 32] {
 fn authority(seed: &[u8; 32]) -> std::result::Result<Ca, rcgen::Error> {
     let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
+
     let mut params = CertificateParams::default();
     let digest = blake3::hash(key.public_key_raw()).to_hex();
     params.distinguished_name.push(DnType::CommonName, format!("embergrid {}", &digest[..16]));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+
     let root = params.self_signed(&key)?.der().clone();
     Ok(Ca { root, issuer: Issuer::new(params.clone(), key), description: params })
 }
@@ -159,6 +166,7 @@ fn certificate(
     Ok(params.signed_by(key, issuer)?.der().clone())
 }
 
+/// The DNS name that stands for a node id in certificates.
 fn name_of(node: NodeId) -> String {
     format!("{:016x}.embergrid.internal", node.0)
 }
@@ -176,6 +184,7 @@ fn configs(
     }
     let roots = Arc::new(roots);
     let key = || PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.to_vec()));
+
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build()?;
     let mut server = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -185,6 +194,7 @@ fn configs(
     server.alpn_protocols = vec![PROTOCOL.to_vec()];
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
+
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots)

@@ -1,4 +1,8 @@
 //! Lanes: the three kinds of connection between two nodes, and their limits.
+//!
+//! Two nodes have one QUIC connection per lane, so that large transfers do not delay urgent messages such as
+//! *beacons*, the heartbeats by which nodes detect failures. A connection carries calls, each on a stream of
+//! its own, and one-way messages, on a fixed set of streams.
 
 use serde::{Deserialize, Serialize};
 

@@ -34,12 +34,15 @@ impl<K: Eq + Hash> LogThrottle<K> {
         if self.logged.get(&key).is_some_and(is_recent) {
             return false;
         }
+
+        // Expired keys are removed only when the table is full.
         if self.logged.len() >= MAX_KEYS {
             self.logged.retain(|_, at| is_recent(at));
         }
         if self.logged.len() >= MAX_KEYS {
             return false;
         }
+
         self.logged.insert(key, now);
         true
     }

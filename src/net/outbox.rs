@@ -1,4 +1,8 @@
 //! The streams for one-way messages to one peer, and their send buffers.
+//!
+//! A sender never waits: it writes its message straight to the stream, and leaves what the stream does not
+//! take in a backlog. The backlogs have a common limit, beyond which whole messages are dropped. A message is
+//! never cut short, and those of one stream keep their order.
 
 use std::{
     io,
@@ -62,7 +66,9 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
 
     /// Drops the streams and their backlogs.
     pub(super) fn close(&self) {
-        self.writers.iter().for_each(|writer| *writer.lock() = None);
+        for writer in &self.writers {
+            *writer.lock() = None;
+        }
         self.backlog_bytes.store(0, Relaxed);
     }
 
@@ -73,6 +79,8 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
         if self.backlog_bytes.load(Relaxed) + message.len() > self.limit {
             return Pushed::Full;
         }
+
+        // A message must not overtake the backlog, so it is written directly only if there is none.
         if backlog.is_empty() {
             // After an error the flusher tries again, and reports it.
             if let Poll::Ready(Ok(written)) =
@@ -85,6 +93,7 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
             }
             flusher.wake_by_ref();
         }
+
         backlog.extend_from_slice(message);
         self.backlog_bytes.fetch_add(message.len(), Relaxed);
         Pushed::Queued
@@ -92,9 +101,14 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
 
     /// Writes the backlogs. A blocked stream does not block the others. Resolves only with an error.
     pub(super) fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        let mut polls =
-            self.writers.iter().filter_map(|writer| Some(self.poll_backlog(writer.lock().as_mut()?, cx)));
-        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        for writer in &self.writers {
+            if let Some(writer) = writer.lock().as_mut()
+                && let Poll::Ready(error) = self.poll_backlog(writer, cx)
+            {
+                return Poll::Ready(error);
+            }
+        }
+        Poll::Pending
     }
 
     fn poll_backlog(&self, writer: &mut Writer<S>, cx: &mut Context<'_>) -> Poll<io::Error> {
@@ -108,10 +122,15 @@ impl<S: AsyncWrite + Unpin> Outbox<S> {
                 Err(error) => return Poll::Ready(error),
             }
         }
+
         // Releases the memory.
         writer.backlog = BytesMut::new();
-        // TLS keeps the records that its socket has not taken.
-        ready!(Pin::new(&mut writer.stream).poll_flush(cx)).map_or_else(Poll::Ready, |()| Poll::Pending)
+
+        // TLS keeps the records that its socket has not taken, so the stream itself needs a flush too.
+        match ready!(Pin::new(&mut writer.stream).poll_flush(cx)) {
+            Ok(()) => Poll::Pending,
+            Err(error) => Poll::Ready(error),
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Byte strings within messages.
+//! Byte strings within the messages between nodes. Serde treats a `Vec<u8>` as a sequence, and visits each
+//! byte; a [`Raw`] is copied in one piece.
 
 use std::fmt;
 
@@ -33,6 +34,7 @@ impl<'de> Deserialize<'de> for Raw {
                 Ok(Raw(bytes.into()))
             }
         }
+
         deserializer.deserialize_bytes(Copied)
     }
 }

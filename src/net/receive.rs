@@ -1,4 +1,8 @@
-//! The reading side of a connection: one-way messages and calls.
+//! The reading side of a connection to another node.
+//!
+//! Each stream that the peer opens gets a task. A unidirectional stream carries one-way messages, which go to
+//! the handler of their lane (class of traffic). A bidirectional stream carries one call, which this node
+//! answers, or relays to a third node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,11 +43,14 @@ impl Receiver {
         connection: &Connection,
         streams: &mut JoinSet<Result<(), Refusal>>,
     ) -> Refusal {
+        // The peer has passed all checks, so the tight limits of the handshake are raised to those of the
+        // lane.
         connection.set_receive_window(self.lane.receive_window().into());
         connection.set_max_concurrent_uni_streams(u32::try_from(self.lane.streams()).unwrap_or(1).into());
         // A peer that has dialled has also opened the stream of the hellos.
         let hellos = u32::from(connection.side().is_server());
         connection.set_max_concurrent_bi_streams((self.lane.calls() + hellos).into());
+
         loop {
             tokio::select! {
                 stream = connection.accept_uni() => match stream {
@@ -80,11 +87,13 @@ impl Receiver {
         while let Some(message) = messages.next().await? {
             metrics.messages_received.add(1);
             metrics.bytes_received.add(message.len() as u64);
+
             let from = *self.peer.lock();
             let taken = self.shared.handlers.deliver(lane, from, &message);
             if !taken.map_err(Refusal::protocol)? {
                 metrics.dropped.add(1);
             }
+
             handled += message.len();
             if handled >= YIELD_BYTES {
                 handled = 0;

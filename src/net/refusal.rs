@@ -1,4 +1,8 @@
-//! Reasons for the end of a connection, or for a failed attempt to connect.
+//! Reasons for the end of a connection between nodes, or for a failed attempt to connect.
+//!
+//! A [`Refusal`] describes any such end, also a harmless one; [`Reason::is_refusal`] selects those that need
+//! an operator. The side that closes a connection sends its reason as QUIC's error code and text, so that
+//! both nodes can log the same cause.
 
 use std::fmt;
 
@@ -50,6 +54,7 @@ pub(super) enum Reason {
 }
 
 impl Reason {
+    /// The reasons that are sent to the peer, indexed by their number.
     const SENT: [Reason; 12] = [
         Reason::Stopping,
         Reason::Superseded,

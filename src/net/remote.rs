@@ -1,4 +1,10 @@
-//! The connections to one peer: one per lane, dialled again for as long as the peer is needed.
+//! The connections to one peer: one per *lane* (class of traffic), dialled again for as long as the peer is
+//! needed.
+//!
+//! For each lane that this node needs, a task runs [`Remote::maintain`], which dials with backoff while the
+//! lane has no connection. The peer may dial too. Either way, the connection ends up in [`Remote::serve`],
+//! which replaces the lane's previous connection and runs the new one until it ends. Meanwhile a
+//! [`Registration`] makes it available for calls.
 
 use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
@@ -29,7 +35,8 @@ const STALE_ATTEMPT: Duration = Duration::from_millis(300);
 /// A peer that is not a member is forgotten after this long without a connection.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The close reason when the same node opens a newer connection.
-const SUPERSEDED: &str = "the node has connected again: if this process did not, another one runs with a copy of its data directory";
+const SUPERSEDED: &str = "the node has connected again: if this process did not, another one runs with a \
+                          copy of its data directory";
 
 /// The connections to one peer.
 pub(super) struct Remote {
@@ -135,6 +142,7 @@ impl Remote {
                 last_connected = Instant::now();
                 backoff.reset();
             }
+
             let address = self.address.lock().clone();
             let who = format!("node {} at {}", self.node, address.advertised);
             // Registered before the attempt, so that no wake-up is missed.
@@ -147,6 +155,7 @@ impl Remote {
                 dialled = shared.dial_peer(&address, self.node, lane) => dialled,
                 () = is_stale => continue,
             };
+
             let refusal = match dialled {
                 Ok(peer) => {
                     let ended = self.serve(&shared, lane, peer).await;
@@ -168,11 +177,13 @@ impl Remote {
                 Err(_) if self.connection(lane).is_some() => continue,
                 Err(refusal) => refusal,
             };
+
             shared.not_connected(&who, &refusal);
             let is_lost = lane == Lane::Control && last_connected.elapsed() > FORGET_AFTER;
             if is_lost && shared.remotes.forget(self.node) {
                 return;
             }
+
             tokio::select! {
                 () = tokio::time::sleep(backoff.next_delay(fastrand::u64(..))) => {}
                 () = woken => {}
@@ -185,22 +196,28 @@ impl Remote {
     pub(super) async fn serve(&self, shared: &Arc<Shared>, lane: Lane, peer: PeerConnection) -> Refusal {
         let PeerConnection { connection, mut hellos, hello, mut own } = peer;
         let state = &self.lanes[lane as usize];
+
+        // Close the previous connection, and wait until its task has let go of the lane.
         if let Some(previous) = state.latest.lock().replace(connection.clone()) {
             Refusal::new(Reason::Superseded, SUPERSEDED).close(&previous);
         }
         let _serving = state.serving.lock().await;
+
         let registration = Registration::new(shared, self, lane, &connection, &hello);
         let receiver = Receiver { shared: Arc::clone(shared), lane, peer: Arc::new(Mutex::new(hello.peer)) };
         let publish = |hello: &Hello| {
             *receiver.peer.lock() = hello.peer;
             registration.publish(hello);
         };
+
+        // The TCP connections to the peer belong to the data lane's connection, and end with it.
         let mut streams = JoinSet::new();
         if lane == Lane::Data {
             for slot in &self.tcp {
                 streams.spawn(Arc::clone(slot).maintain(connection.clone(), receiver.clone()));
             }
         }
+
         let refusal = tokio::select! {
             // A hello applies to the calls that arrive with it.
             biased;
@@ -208,6 +225,7 @@ impl Remote {
             refusal = receiver.run(&connection, &mut streams) => refusal,
             refusal = write_outbox(&connection, lane, &state.outbox) => refusal,
         };
+
         let refusal = close_with(&connection, refusal);
         drop(registration);
         streams.shutdown().await;
@@ -235,6 +253,7 @@ impl<'a> Registration<'a> {
         shared.lane(lane).connections.rise();
         let registration = Registration { shared, remote, lane };
         registration.publish(hello);
+
         let at = connection.remote_address();
         match lane {
             Lane::Control => tracing::info!("node {} is connected at {at}", remote.node),
@@ -264,7 +283,9 @@ impl Drop for Registration<'_> {
             // Without effect if the connection has ended already.
             Refusal::new(Reason::Unlisted, "the connection is no longer needed").close(&live.connection);
         }
-        // After the connection: a stream that is dropped before would end within a message.
+
+        // The outbox closes after the connection. If its streams were dropped first, they could end within a
+        // message, which the peer takes for a protocol violation.
         state.outbox.close();
         self.shared.lane(self.lane).connections.fall();
         if self.lane == Lane::Control {

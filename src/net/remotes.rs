@@ -1,4 +1,8 @@
-//! The connections to all peers.
+//! The table of all known peers, and of the tasks that keep them connected.
+//!
+//! A peer is *listed* if it is a member of the cluster. It is then dialled on all lanes (classes of traffic).
+//! An unlisted peer was found through a seed, or has dialled this node. It is dialled only on the control
+//! lane, and forgotten once it is unreachable.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -64,6 +68,7 @@ impl Remotes {
         if let Some(remote) = self.find(node) {
             return remote.set_address(address, Some(at));
         }
+
         let mut entries = self.0.write();
         let unlisted = entries.values().filter(|entry| entry.listed.is_none()).count();
         if node != shared.me() && unlisted < MAX_UNLISTED {
@@ -84,8 +89,12 @@ impl Remotes {
                 entry.remote.set_address(address, None);
                 entry.listed = Some(address.clone());
             }
-            Lane::ALL.into_iter().for_each(|lane| entry.connect(shared, lane));
+            for lane in Lane::ALL {
+                entry.connect(shared, lane);
+            }
         }
+
+        // Peers that are not members keep only their control lane.
         for (_, entry) in entries.iter_mut().filter(|(node, _)| !members.contains_key(node)) {
             entry.listed = None;
             entry.disconnect(Lane::Data);

@@ -1,4 +1,4 @@
-//! Name resolution.
+//! Resolves the address of a peer or a seed to the IP addresses that this node's socket can reach.
 
 use std::net::SocketAddr;
 
@@ -12,6 +12,7 @@ pub(super) async fn resolve(address: &str, from: SocketAddr) -> Result<Vec<Socke
     let found = tokio::net::lookup_host(address).await;
     let found =
         found.map_err(|error| Refusal::unreachable(format!("`{address}` does not resolve: {error}")))?;
+
     let found: Vec<SocketAddr> =
         found.filter(|to| to.is_ipv4() || from.is_ipv6()).take(MAX_ADDRESSES).collect();
     match found.is_empty() {

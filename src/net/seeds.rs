@@ -1,4 +1,8 @@
-//! Discovery of nodes through seed addresses.
+//! Discovers nodes through *seeds*: the configured addresses at which a node looks for its cluster.
+//!
+//! One task per seed resolves its name periodically, and probes each address: it connects just long enough to
+//! learn which node answers. The last failure of each seed is kept, so that a node without peers can tell its
+//! operator why.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -13,7 +17,7 @@ use super::{
     shared::Shared,
 };
 
-/// The interval of lookups while all nodes of a seed are connected.
+/// The interval at which a seed's name is resolved again while all its nodes are connected.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks for nodes at a seed until the task is aborted. A name may resolve to several nodes, which come and
@@ -43,12 +47,14 @@ async fn probe_all(
     let addresses =
         resolve(seed, shared.local).await.inspect_err(|refusal| shared.not_connected(seed, refusal))?;
     known.retain(|at, _| addresses.contains(at));
+
     let mut failures = Vec::new();
     for at in addresses {
         let is_connected = |node: &NodeId| *node == shared.me() || shared.seen.borrow().contains_key(node);
         if known.get(&at).is_some_and(is_connected) {
             continue;
         }
+
         match shared.dial_at(at, None, Purpose::Probe).await {
             Ok(found) => {
                 known.insert(at, found.hello.peer.node);
@@ -62,6 +68,7 @@ async fn probe_all(
             }
         }
     }
+
     failures.into_iter().max_by_key(|refusal| refusal.reason.is_refusal()).map_or(Ok(()), Err)
 }
 
@@ -71,26 +78,29 @@ impl Net {
     pub fn foreign_seed(&self) -> Option<String> {
         let (seed, refusal) = self.failed_seed(|reason| reason == Reason::Cluster)?;
         Some(format!(
-            "the seed {seed} is of another cluster ({refusal}): correct `node.seeds`; or, to join that cluster without this node's rows, \
+            "the seed {seed} is of another cluster ({refusal}): correct `node.seeds`; or, to join that \
+             cluster without this node's rows, \
              start with an empty data directory"
         ))
     }
 
     /// Cause and remedy if this node has no peer, and a seed has failed.
     pub fn seed_problem(&self) -> Option<String> {
-        let refused = || {
-            self.failed_seed(Reason::is_refusal)
-                .map(|(seed, refusal)| format!("the seed {seed} cannot be joined: {refusal}"))
-        };
-        self.foreign_seed().or_else(refused).or_else(|| {
-            let (seed, refusal) = self.failed_seed(|_| true)?;
-            Some(format!(
-                "the seed {seed} does not answer ({refusal}): start that node, and check that this is its UDP address \
-                 `node.peer_listen`, not the one for clients"
-            ))
-        })
+        if let Some(problem) = self.foreign_seed() {
+            return Some(problem);
+        }
+        if let Some((seed, refusal)) = self.failed_seed(Reason::is_refusal) {
+            return Some(format!("the seed {seed} cannot be joined: {refusal}"));
+        }
+
+        let (seed, refusal) = self.failed_seed(|_| true)?;
+        Some(format!(
+            "the seed {seed} does not answer ({refusal}): start that node, and check that this is its UDP \
+             address `node.peer_listen`, not the one for clients"
+        ))
     }
 
+    /// The first seed that has failed for a matching reason. `None` if this node has a peer.
     fn failed_seed(&self, is_match: fn(Reason) -> bool) -> Option<(String, Refusal)> {
         let is_alone = self.0.seen.borrow().is_empty();
         let failed = self.0.failed_seeds.lock();

@@ -1,4 +1,6 @@
-//! The state that all network tasks share.
+//! The state that all tasks of a node's network share: the QUIC endpoint, the node's identity, the known
+//! peers and the handlers of messages. It also owns those tasks, so that a shutdown can end them, and it
+//! counts and logs failed connections.
 
 use std::{collections::BTreeMap, fmt, future::Future, net::SocketAddr, sync::Arc};
 
@@ -45,10 +47,11 @@ pub(super) struct Shared {
     process: u64,
     /// This node's identity.
     pub(super) own: watch::Sender<Peer>,
+    /// The peers that are connected now.
     pub(super) seen: watch::Sender<ConnectedPeers>,
     /// The refusal of a peer that knows another process of this node.
     pub(super) duplicate: watch::Sender<Option<String>>,
-    /// The outcome of the last lookup of each seed that has failed.
+    /// The last failure of each seed (a configured address of other nodes) that is failing.
     pub(super) failed_seeds: Mutex<BTreeMap<String, Refusal>>,
     pub(super) handlers: Handlers,
     pub(super) remotes: Remotes,
@@ -127,11 +130,14 @@ impl Shared {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
         let mut tasks = self.tasks.lock();
         let tasks = tasks.as_mut()?;
+
+        // Reap the finished tasks, which the set would otherwise keep.
         while let Some(ended) = tasks.try_join_next() {
             if ended.is_err_and(|error| error.is_panic()) {
                 tracing::error!("a task of the network has panicked");
             }
         }
+
         Some(tasks.spawn(task))
     }
 

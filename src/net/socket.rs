@@ -1,4 +1,5 @@
-//! The UDP socket under QUIC.
+//! The UDP socket under QUIC. It replaces quinn's own adapter for tokio, to save a system call at each
+//! wake-up.
 
 use std::{
     fmt,
@@ -44,6 +45,8 @@ impl AsyncUdpSocket for PeerSocket {
             // `WouldBlock` clears the readiness. Other errors report ICMP messages, which QUIC ignores.
             let _ = self.socket.try_io(Interest::READABLE, || {
                 received = self.state.recv((&self.socket).into(), buffers, meta)?;
+                // A batch that is not full has emptied the queue. The datagrams are still returned, through
+                // `received`.
                 let is_drained = cfg!(target_os = "linux") && received < buffers.len().min(BATCH_SIZE);
                 if is_drained { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
@@ -90,6 +93,7 @@ impl UdpPoller for WritePoller {
         if writable.is_none() && socket.socket.try_io(Interest::WRITABLE, || Ok(())).is_ok() {
             return Poll::Ready(Ok(()));
         }
+
         let socket = Arc::clone(socket);
         let waiting = writable.get_or_insert_with(|| Box::pin(async move { socket.socket.writable().await }));
         let result = ready!(waiting.as_mut().poll(cx));

@@ -1,4 +1,8 @@
-//! The public handle to the network: start, use, shutdown.
+//! [`Net`], the handle through which the rest of a node talks to other nodes.
+//!
+//! It offers *calls*, which have a response and a deadline, and *one-way messages*, which never block the
+//! sender and may be dropped. Both travel on a *lane*: a class of traffic with its own connection to each
+//! peer. Tasks in the background dial and accept those connections.
 
 use std::{cell::RefCell, collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -57,9 +61,11 @@ impl Net {
         let listening = |error: std::io::Error| {
             Error::unavailable(format!("cannot listen for peers at {}: {error}", options.listen))
         };
+
         let identity = Identity::derive(&options.secret, options.previous_secret.as_deref(), options.node)?;
         let endpoint = transport::endpoint(options.listen, &identity).map_err(listening)?;
         let local = endpoint.local_addr().map_err(listening)?;
+
         let own = Peer { node: options.node, incarnation: Incarnation(0), cluster: options.cluster };
         let shared = Shared::new(Parts {
             client: transport::client(&identity),
@@ -71,6 +77,7 @@ impl Net {
             own,
             metrics,
         });
+
         shared.spawn(accept::accept(Arc::clone(&shared)));
         shared.spawn(tcp::listen(Arc::clone(&shared)));
         for seed in options.seeds {
@@ -195,6 +202,7 @@ impl Net {
                 with_framed(lane, message, |framed| (send(&remote, framed), framed.len()))
             });
         let ((pushed, metrics), bytes) = sent.unwrap_or(((Pushed::Closed, self.0.lane(lane)), 0));
+
         if pushed != Pushed::Queued {
             metrics.dropped.add(1);
             return false;
@@ -237,6 +245,7 @@ fn with_framed<M: Serialize, T>(lane: Lane, message: &M, push: impl FnOnce(&[u8]
                 None
             }
         };
+
         if scratch.capacity() > MAX_RETAINED_BYTES {
             *scratch = Vec::new();
         }

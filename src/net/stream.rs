@@ -1,4 +1,5 @@
-//! Messages on a stream of a connection.
+//! Reads and writes length-prefixed messages on one stream of a connection between nodes. Errors are reported
+//! as a [`Refusal`], the reason for ending the connection.
 
 use bytes::{Bytes, BytesMut};
 use quinn::{RecvStream, SendStream};
@@ -34,6 +35,7 @@ impl<S: AsyncRead + Unpin> Messages<S> {
             if let Some(message) = self.deframer.next()? {
                 return Ok(Some(message));
             }
+
             let read = self.stream.read_buf(self.deframer.spare()).await;
             match read.map_err(|error| Refusal::new(Reason::Lost, error.to_string()))? {
                 0 if self.deframer.is_empty() => return Ok(None),

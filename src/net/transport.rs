@@ -1,4 +1,7 @@
-//! QUIC settings and the UDP socket.
+//! Creates a node's QUIC endpoint and its UDP socket, with settings for peers that are close to each other.
+//!
+//! A new connection has small limits: a single stream, for the hellos by which the nodes identify themselves.
+//! The limits are raised once the peer has passed all checks.
 
 use std::{
     io,
@@ -16,7 +19,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{identity::Identity, lane::STREAM_WINDOW, socket::PeerSocket};
 
-/// The idle timeout. Beacons detect failures much earlier; this only frees the connection.
+/// The idle timeout, in milliseconds. Heartbeats detect failures much earlier; this only frees the
+/// connection.
 const IDLE_MS: u32 = 3_500;
 /// The silence after which the side that has dialled sends a keep-alive packet.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -45,6 +49,7 @@ pub(super) fn endpoint(listen: SocketAddr, identity: &Identity) -> io::Result<En
     config.max_udp_payload_size(MAX_PACKET_BYTES).map_err(io::Error::other)?;
     let key = identity.connection_id_key;
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(key)));
+
     let mut server = ServerConfig::with_crypto(identity.server.clone());
     // One stream for the hello. The peer may open more after the handshake.
     server
@@ -53,6 +58,7 @@ pub(super) fn endpoint(listen: SocketAddr, identity: &Identity) -> io::Result<En
         .max_incoming(MAX_INCOMING)
         .incoming_buffer_size(INCOMING_BYTES)
         .incoming_buffer_size_total(ALL_INCOMING_BYTES);
+
     let socket = Arc::new(PeerSocket::new(socket(listen)?)?);
     Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
 }
@@ -66,12 +72,14 @@ pub(super) fn client(identity: &Identity) -> ClientConfig {
     config
 }
 
-/// Datagrams are disabled, as excess ones would be dropped without notice.
+/// The settings of a connection on which the peer may open `bidirectional` streams at first. Datagrams are
+/// disabled, as excess ones would be dropped without notice.
 fn transport(bidirectional: u32) -> TransportConfig {
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(ACK_THRESHOLD.into()).max_ack_delay(Some(ACK_DELAY));
     let mut sizes = MtuDiscoveryConfig::default();
     sizes.upper_bound(MAX_PACKET_BYTES);
+
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(bidirectional.into())
@@ -93,9 +101,11 @@ fn socket(listen: SocketAddr) -> io::Result<UdpSocket> {
     if listen.is_ipv6() {
         socket.set_only_v6(false)?;
     }
+
     // The system may grant less without an error.
     socket.set_recv_buffer_size(SOCKET_BYTES)?;
     socket.set_send_buffer_size(SOCKET_BYTES)?;
+
     socket.bind(&listen.into())?;
     Ok(socket.into())
 }

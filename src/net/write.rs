@@ -1,4 +1,6 @@
-//! The writing side of a connection.
+//! The writing side of a connection to another node. Senders write their one-way messages to the streams
+//! themselves, through the [`Outbox`]. This code opens those streams, and writes what flow control has held
+//! back.
 
 use std::future::poll_fn;
 
@@ -13,6 +15,7 @@ use super::{
 /// Opens the outbox with the lane's streams, and flushes it until one of them fails. The caller closes it.
 pub(super) async fn write_outbox(connection: &Connection, lane: Lane, outbox: &Outbox) -> Refusal {
     connection.set_send_window(lane.send_window());
+
     let mut streams = Vec::new();
     for index in 0..lane.streams() {
         let stream = match connection.open_uni().await {
@@ -23,6 +26,7 @@ pub(super) async fn write_outbox(connection: &Connection, lane: Lane, outbox: &O
         let _ = stream.set_priority(lane.of_stream(index).priority());
         streams.push(stream);
     }
+
     outbox.open(streams);
     Refusal::new(Reason::Lost, poll_fn(|cx| outbox.poll_flush(cx)).await.to_string())
 }

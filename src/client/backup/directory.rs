@@ -1,4 +1,7 @@
 //! A backup in a directory on the client's machine.
+//!
+//! Each file is written under a temporary name, synced and renamed, so a crash leaves no partial file under a
+//! final name. The file of checksums comes last, and shows that the backup is complete.
 
 use std::{
     fs::TryLockError,
@@ -42,12 +45,15 @@ impl BackupDirectory {
             Error::conflict(format!("the directory `{}` {what}", path.display()))
                 .hint("give each backup a directory of its own")
         };
+
         fs::create_dir_all(path).await.map_err(failed(path))?;
         let handle = File::open(path).await.map_err(failed(path))?.into_std().await;
-        // Not every file system has locks.
+        // Other errors are ignored, because not every file system has locks.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             return Err(refuse("is being written by another backup"));
         }
+
+        // Check all names before removing any file, so that a directory with other content stays intact.
         let mut entries = fs::read_dir(path).await.map_err(failed(path))?;
         let mut leftovers = Vec::new();
         while let Some(entry) = entries.next_entry().await.map_err(failed(path))? {
@@ -59,6 +65,7 @@ impl BackupDirectory {
         for leftover in leftovers {
             fs::remove_file(&leftover).await.map_err(failed(&leftover))?;
         }
+
         Ok(BackupDirectory { lock: Some(handle.into()), ..opened })
     }
 
@@ -71,9 +78,11 @@ impl BackupDirectory {
         file.write_all(content).await?;
         file.flush().await?;
         file.sync_all().await?;
+
         fs::rename(partial, self.path.join(name)).await?;
         match &self.lock {
-            // One sync before the last file makes all earlier names durable.
+            // Syncing the directory after the metadata makes all earlier names durable before the checksums
+            // declare the backup complete.
             Some(directory) if [Self::METADATA, Self::CHECKSUMS].contains(&name) => {
                 directory.sync_all().await
             }
@@ -123,6 +132,7 @@ fn is_leftover(name: &str) -> bool {
     }
 }
 
+/// Returns a function that converts an I/O error into one that names the path.
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| Error::invalid(format!("`{}`: {error}", path.display()))
 }

@@ -1,4 +1,9 @@
 //! The files of one backup, and their checksums.
+//!
+//! A backup consists of `.model` files, `.rows` files, `metadata.json` and `checksums`, in a [`BackupStore`]
+//! such as a directory. [`BackupWriter`] stores the files that a node sends, and writes `checksums` last.
+//! [`BackupReader`] checks each file against it. The metadata lists the checksums too, which exposes a file
+//! from another backup.
 
 use std::collections::BTreeMap;
 
@@ -77,6 +82,7 @@ impl<'s, S: BackupStore> BackupWriter<'s, S> {
         if name == S::METADATA {
             self.summary = Some(BackupSummary::parse(&content)?);
         }
+
         let checksum = xxh3_64(&content);
         self.store.write(&name, content).await?;
         self.checksums.insert(name, checksum);
@@ -90,6 +96,7 @@ impl<'s, S: BackupStore> BackupWriter<'s, S> {
         if summary.files.iter().any(|(name, checksum)| self.checksums.get(name) != Some(checksum)) {
             return Err(incomplete());
         }
+
         let mut list = String::new();
         for (name, checksum) in &self.checksums {
             match name == S::METADATA || summary.files.contains_key(name) {
@@ -97,6 +104,7 @@ impl<'s, S: BackupStore> BackupWriter<'s, S> {
                 false => self.store.remove(name).await?,
             }
         }
+
         self.store.write(S::CHECKSUMS, list.into()).await.map(|()| summary)
     }
 }
@@ -125,16 +133,16 @@ impl<S: BackupStore> BackupReader<S> {
             ),
             _ => error,
         })?;
+
         let mut backup =
             BackupReader { store, checksums: BTreeMap::new(), summary: BackupSummary::default() };
         for line in String::from_utf8_lossy(&list).lines() {
-            let entry = line.split_once("  ").filter(|(_, name)| check_file_name(name).is_ok());
-            let entry = entry.and_then(|(checksum, name)| {
-                Some((name.to_owned(), u64::from_str_radix(checksum, 16).ok()?))
-            });
+            let entry = parse_checksum_line(line);
             let (name, checksum) = entry.ok_or_else(|| backup.refusal(S::CHECKSUMS, "is damaged"))?;
             backup.checksums.insert(name, checksum);
         }
+
+        // The metadata and the list must agree on all other files.
         backup.summary = BackupSummary::parse(&backup.read(S::METADATA).await?)?;
         let listed = &backup.summary.files;
         let found = &backup.checksums;
@@ -183,6 +191,13 @@ impl<S: BackupStore> BackupReader<S> {
         ))
         .hint("use another copy of the backup, or an earlier one")
     }
+}
+
+/// Parses a line of the file `checksums` into a file's name and its checksum.
+fn parse_checksum_line(line: &str) -> Option<(String, u64)> {
+    let (checksum, name) = line.split_once("  ")?;
+    check_file_name(name).ok()?;
+    Some((name.to_owned(), u64::from_str_radix(checksum, 16).ok()?))
 }
 
 /// Refuses an untrusted name that could lead out of the store.

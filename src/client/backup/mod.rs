@@ -1,4 +1,8 @@
-//! Backups of a running cluster. The client keeps their files in a [`BackupStore`], such as a directory.
+//! Backs up a running cluster, and restores it. The client keeps the files in a [`BackupStore`], such as a
+//! directory.
+//!
+//! In both directions the files travel over one gRPC stream, one after the other, in chunks that each name
+//! their file.
 
 mod directory;
 mod files;
@@ -18,6 +22,7 @@ use crate::wire::{from_status, v1};
 
 /// The chunk size: below the lowest message limit that a node can be configured with.
 const PIECE_BYTES: usize = 60 << 10;
+/// The hint for a restore that was interrupted.
 const RESUME: &str =
     "run it again when the cluster is healthy, or give it up with `embergrid restore --abort`";
 
@@ -69,6 +74,8 @@ impl Client {
         let begin =
             |channel| async move { channel::admin(channel).backup(v1::BackupRequest { skip_lost }).await };
         let mut pieces = self.call_idempotent(begin).await?;
+
+        // A file is complete when a chunk of another file arrives, or the stream ends.
         let mut writer = BackupWriter::new(store);
         let mut open = None::<(String, Vec<u8>)>;
         while let Some(v1::BackupPiece { file, data }) = pieces.message().await.map_err(from_status)? {
@@ -78,6 +85,7 @@ impl Client {
             open.get_or_insert((file, Vec::new())).1.extend_from_slice(&data);
             progress(data.len() as u64);
         }
+
         let (name, content) = open.ok_or_else(|| Error::internal("the node has sent an empty backup"))?;
         writer.write(name, content.into()).await?;
         writer.finish().await
@@ -98,9 +106,11 @@ impl Client {
         scope: RestoreScope<'_>,
         progress: impl FnMut(u64),
     ) -> Result<Restored> {
+        // Reading a file verifies its checksum, so a damaged backup is refused before the cluster changes.
         for name in backup.names() {
             backup.read(name).await.map_err(|error| error.within("nothing was restored"))?;
         }
+
         let (sender, requests) = mpsc::channel(16);
         let restored = async {
             let reply = channel::admin(self.channel().await?).restore(ReceiverStream::new(requests)).await;
@@ -108,6 +118,7 @@ impl Client {
                 reply.map_err(from_status)?.into_inner();
             Ok(Restored { rows, expired, users, candidates: candidates.into_iter().collect() })
         };
+
         match tokio::try_join!(restored, send(backup, scope, sender, progress)) {
             Ok((restored, ())) => Ok(restored),
             Err(error) if matches!(error.class, Class::Unavailable | Class::Deadline) => {
@@ -120,6 +131,7 @@ impl Client {
     }
 }
 
+/// Sends the files of a backup in chunks. Only the first request carries the scope.
 async fn send(
     backup: &BackupReader<impl BackupStore>,
     scope: RestoreScope<'_>,
@@ -133,6 +145,7 @@ async fn send(
             v1::RestoreRequest { piece: None, map: map.to_owned(), new_name: name.to_owned() }
         }
     };
+
     for name in backup.names() {
         let mut content = backup.read(name).await?;
         while !content.is_empty() {
@@ -140,7 +153,7 @@ async fn send(
             progress(data.len() as u64);
             request.piece = Some(v1::BackupPiece { file: name.to_owned(), data });
             if to.send(std::mem::take(&mut request)).await.is_err() {
-                // The reply says why.
+                // The call has ended, and its reply has the reason.
                 return Ok(());
             }
         }

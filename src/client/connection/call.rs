@@ -1,4 +1,8 @@
-//! The future of a call.
+//! The future of a call: a group of operations on rows that a caller awaits together.
+//!
+//! The first poll submits the operations to the connection's session, which routes and retries them, and
+//! wakes the writers of the streams that have something to send. The future then waits in the [`CallTable`]
+//! until every operation has its answer.
 
 use std::{
     future::Future,
@@ -26,8 +30,11 @@ pub(crate) struct CallFuture<'a> {
 
 #[derive(Debug)]
 enum Stage {
+    /// The future has not been polled yet.
     New(EncodedOps),
+    /// The operations are submitted. The number identifies the call in the [`CallTable`].
     Waiting(u32),
+    /// The answers have been returned.
     Over,
 }
 
@@ -40,6 +47,7 @@ impl<'a> CallFuture<'a> {
         let timeout_us = self.shared.options.timeout.as_micros() as u64;
         let deadline_us = self.shared.now_us().saturating_add(timeout_us);
         let mut writers: SmallVec<[Waker; 4]> = SmallVec::new();
+
         let mut state = self.shared.state.lock();
         let state_mut = &mut *state;
         let call = state_mut.calls.insert(ops.len(), cx.waker());
@@ -47,6 +55,7 @@ impl<'a> CallFuture<'a> {
         if state_mut.is_draining {
             return refuse_all(&mut state_mut.calls, call, ops.len());
         }
+
         for (index, op) in ops.into_iter().enumerate() {
             let caller = Caller { call, index: index as u32 };
             if let Err(refusal) = state_mut.session.submit(op, caller, deadline_us) {
@@ -54,6 +63,8 @@ impl<'a> CallFuture<'a> {
                 let _ = state_mut.calls.answer(caller, Err(refusal));
             }
         }
+
+        // The writers need the lock, so they are woken after it is released.
         state_mut.take_writers(&mut writers);
         drop(state);
         writers.into_iter().for_each(Waker::wake);

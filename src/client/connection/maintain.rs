@@ -1,4 +1,8 @@
-//! Keeping streams open: one task per node, and discovery while no node is connected.
+//! Keeps a connection's streams to the nodes open.
+//!
+//! Each node of the *topology* (the cluster's nodes, and the primary of each partition) has a task that opens
+//! a stream to it, and opens another with backoff when that breaks. While no node is connected, the known
+//! addresses may all be outdated, so a *discovery* task starts over from the addresses that the user gave.
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,11 +42,13 @@ pub(super) async fn maintain_stream(shared: Arc<Shared>, node: NodeId, mut first
                 Err(outage) => shared.state.lock().session.handle_connect_error(outage),
             },
         }
+
         if begun.elapsed() > STABLE_AFTER {
             backoff.reset();
         } else {
             tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
+
         let mut state = shared.state.lock();
         if state.is_closed || !state.session.is_listed(node) {
             state.maintained.remove(&node);
@@ -61,6 +67,7 @@ async fn reconnect(shared: &Arc<Shared>, node: NodeId) -> Result<OpenStream> {
         addresses.dedup();
         addresses
     };
+
     let mut outage = Error::unavailable(format!("no address of node {node} is known"));
     for address in addresses {
         let opened = async {
@@ -86,6 +93,7 @@ pub(super) async fn discover(shared: Arc<Shared>) {
                 return;
             }
         }
+
         match open_any(&shared).await {
             Ok(stream) => {
                 attach(&shared, stream);
@@ -120,9 +128,11 @@ pub(super) fn attach(shared: &Arc<Shared>, stream: OpenStream) {
 async fn run(shared: &Arc<Shared>, stream: OpenStream) {
     let link = stream.link;
     let number = stream.number;
-    // The topology comes from every node: one that has stopped cannot tell that it was superseded.
+    // Watch the topology at every node, because a node that has stopped cannot report that it was replaced.
+    // Dropping the set ends the watch together with the stream.
     let mut watching = JoinSet::new();
     watching.spawn(watch_topology(shared.clone(), stream.channel.clone()));
+
     let outage = stream.read(shared).await;
     shared.disconnect(link, number, shared.options.stream_error(outage));
 }
@@ -149,8 +159,10 @@ fn topology(wire: v1::Topology) -> Option<Topology> {
     if wire.nodes.len() > usize::from(u16::MAX) || wire.primaries.len() > usize::from(u16::MAX) {
         return None;
     }
+
     let node = |node: v1::TopologyNode| Node { id: NodeId(node.id), address: node.address };
-    let primary = |place: u32| place.checked_sub(1).and_then(|at| u16::try_from(at).ok());
+    // On the wire, a primary is its position among the nodes counted from 1, and 0 means none.
+    let primary = |place: u32| place.checked_sub(1).and_then(|index| u16::try_from(index).ok());
     Some(Topology {
         cluster: wire.cluster,
         version: PlacementVersion(wire.version),

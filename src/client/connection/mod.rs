@@ -1,5 +1,9 @@
 //! One connection to the cluster: a session that all callers share, and a stream of it to each node.
 //!
+//! The [`Session`] is a state machine without I/O. It routes each operation to the primary of its partition,
+//! and numbers writes so that a retry takes effect at most once. It calls its route to one node a *link*.
+//! This module supplies the gRPC streams, the timers and the wake-ups, around one mutex.
+//!
 //! A caller submits its operations to the session and wakes the writers of the streams that carry them. The
 //! transport polls a writer whenever it has capacity, and the writer then puts all queued operations into one
 //! frame. So a frame holds what arrived while the previous one was written: batches grow with the load. While
@@ -63,11 +67,11 @@ struct Shared {
 struct State {
     session: Session<EncodedOp>,
     calls: CallTable,
-    /// Indexed by link.
+    /// The active stream of each link, indexed by [`LinkId`].
     streams: Vec<ActiveStream>,
     /// The frame being filled; empty between calls, and kept for its capacity.
     frame: Packed<3>,
-    /// The number of the last stream.
+    /// The number of the latest stream. Numbers tell a link's active stream from one that it has replaced.
     last_stream: u64,
     /// Nodes to which a task keeps a stream open.
     maintained: BTreeSet<NodeId>,
@@ -129,7 +133,7 @@ impl Connection {
         let _ = timeout(GOODBYE_TIMEOUT, self.wait_until(|state| state.session.is_disconnected())).await;
     }
 
-    /// Polls the state, so that replies need not look for a waiter.
+    /// Waits for a condition by polling, so that the path of replies need not check for a waiter.
     async fn wait_until(&self, condition: fn(&State) -> bool) {
         while !condition(&self.shared.state.lock()) {
             sleep(timers::TICK).await;
@@ -203,6 +207,7 @@ impl Shared {
             superseded_timeout_us: SUPERSEDED_TIMEOUT.as_micros() as u64,
             reconnect_grace_us: RECONNECT_GRACE.as_micros() as u64,
         };
+
         let state = State {
             session: Session::new(limits, fastrand::u64(..)),
             calls: CallTable::default(),
@@ -235,6 +240,7 @@ impl Shared {
         }
         state.end_abandoned(wakers);
         state.take_writers(wakers);
+
         drop(state);
         wakers.drain(..).for_each(Waker::wake);
     }
@@ -245,6 +251,7 @@ impl Shared {
         if !state.is_active(link, number) {
             return;
         }
+
         let mut wakers = Vec::from_iter(state.streams.get_mut(link.0).and_then(ActiveStream::end));
         state.session.handle_disconnect(link, outage, self.now_us());
         self.finish(state, &mut Vec::new(), &mut wakers);

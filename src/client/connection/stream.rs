@@ -1,4 +1,12 @@
-//! One stream of the session, to one node.
+//! One bidirectional gRPC stream between the client's session and one node.
+//!
+//! The session is the state machine that routes, numbers and retries operations; its route to a node is a
+//! *link*. A stream begins with the client's `hello` and the node's `welcome`, which open or resume the
+//! session. From then on, the [`Writer`] packs the link's queued operations into frames, and
+//! [`OpenStream::read`] hands the replies back to the session.
+//!
+//! A link can outlive its stream. Each stream therefore has a number, and both halves stop once theirs is no
+//! longer that of the link's active stream.
 
 use std::{
     future::Future,
@@ -77,6 +85,7 @@ impl Stream for Writer {
         if let Some(hello) = this.hello.take() {
             return Poll::Ready(Some(hello));
         }
+
         let link = match this.link {
             Some(link) => link,
             None => match Pin::new(&mut this.welcomed).poll(cx) {
@@ -85,20 +94,28 @@ impl Stream for Writer {
                 Poll::Pending => return Poll::Pending,
             },
         };
+
         let mut state = this.shared.state.lock();
         let State { session, streams, frame, is_closed, .. } = &mut *state;
         let Some(stream) = streams.get_mut(link.0).filter(|stream| stream.number == this.number) else {
             return Poll::Ready(None);
         };
-        if let Some(until_us) = session.held_until_us(link).filter(|_| !*is_closed) {
+
+        // While the node is busy, the session holds queued writes back so that they share a larger frame. The
+        // timer bounds that wait.
+        if let Some(until_us) = session.held_until_us(link)
+            && !*is_closed
+        {
             this.hold.as_mut().reset(this.shared.started + Duration::from_micros(until_us));
             if this.hold.as_mut().poll(cx).is_pending() {
-                (stream.writer, stream.is_holding) = (Some(cx.waker().clone()), true);
+                stream.writer = Some(cx.waker().clone());
+                stream.is_holding = true;
                 this.is_idle = true;
                 return Poll::Pending;
             }
         }
         stream.is_holding = false;
+
         if this.is_idle && session.wants_to_send(link) {
             // Callers that were answered together submit together again, and the first of them has caused
             // this poll. Yielding once lets the others submit too, so that all their operations share a
@@ -107,6 +124,7 @@ impl Stream for Writer {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         let cluster = session.identity().map_or(0, |identity| identity.cluster);
         let mut statements = Packed::default();
         let acknowledged_below =
@@ -123,12 +141,14 @@ impl Stream for Writer {
                 ..Default::default()
             }));
         }
+
         if *is_closed {
             // The reader stays until the node ends the stream: dropping it earlier would reset the stream,
             // and lose the goodbye.
             this.said_goodbye = true;
             return Poll::Ready(Some(ClientFrame { goodbye: true, ..Default::default() }));
         }
+
         stream.writer = Some(cx.waker().clone());
         this.is_idle = true;
         Poll::Pending
@@ -149,6 +169,7 @@ pub(super) async fn open_stream(
         state.last_stream += 1;
         (state.session.hello(), state.last_stream)
     };
+
     let writer = Writer::new(shared.clone(), number, Some(hello_frame(&hello)), welcomed);
     let mut grid = channel::grid(channel.clone());
     let opening = async move {
@@ -164,14 +185,17 @@ pub(super) async fn open_stream(
         Error::unavailable(format!("the node at {address} closed the session at once"))
             .hint("client and node may be of different versions")
     })?;
+
     let node = NodeId(welcome.node);
     if expected.is_some_and(|expected| expected != node) {
         return Err(Error::unavailable(format!("another node answers at {address}")));
     }
+
     let (link, abandoned) = activate(shared, number, hello, &welcome)?;
     if expected.is_none() {
         shared.state.lock().reached_at.insert(node, address.to_owned());
     }
+
     // Fails if the transport has dropped the writer: then the reader ends too.
     let _ = welcome_writer.send(link);
     Ok(OpenStream { node, link, number, channel, replies, abandoned })
@@ -208,12 +232,14 @@ fn activate(
         max_outstanding: welcome.max_outstanding,
         max_frame_bytes: welcome.max_frame_bytes as usize,
     };
+
     let mut answers = Vec::new();
     let mut wakers = Vec::new();
     let mut state = shared.state.lock();
     let link = state.session.handle_welcome(&welcome, shared.now_us(), &mut answers);
     // Abandoned streams end first: the new link may have the id of one of theirs.
     state.end_abandoned(&mut wakers);
+
     let (reader, abandoned) = oneshot::channel();
     if let Some(link) = link {
         if state.streams.len() <= link.0 {
@@ -222,6 +248,7 @@ fn activate(
         state.streams[link.0] =
             ActiveStream { number, writer: None, is_holding: false, _reader: Some(reader) };
     }
+
     shared.finish(state, &mut answers, &mut wakers);
     let link = link.ok_or_else(|| Error::unavailable("the session continues on another stream"))?;
     Ok((link, abandoned))
@@ -242,11 +269,13 @@ impl OpenStream {
                 },
                 _ = &mut self.abandoned => return Error::unavailable("the client closed the stream"),
             };
+
             let now_us = shared.now_us();
             let mut state = shared.state.lock();
             if !state.is_active(self.link, self.number) {
                 return Error::unavailable("the client closed the stream");
             }
+
             let mut fault = None;
             let mut replies = frame.replies.elements();
             while let Some(reply) = replies.read_next() {
@@ -259,6 +288,7 @@ impl OpenStream {
                     Err(error) => fault = Some(error),
                 }
             }
+
             shared.finish(state, &mut answers, &mut wakers);
             if let Some(fault) = fault {
                 return Error::internal(format!("a reply is malformed: {fault}"));

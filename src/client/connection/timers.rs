@@ -1,4 +1,6 @@
-//! The timers of a connection.
+//! The periodic task of a connection. It drives the deadlines and retries of the session, and starts the
+//! tasks that open streams: one for each new node, and a *discovery* from the user's addresses if no node is
+//! connected.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,6 +22,7 @@ pub(super) async fn run_timers(shared: Arc<Shared>) {
     let mut answers = Vec::new();
     let mut wakers = Vec::new();
     let mut disconnected_ticks = 0;
+
     loop {
         tick.tick().await;
         let now_us = shared.now_us();
@@ -27,14 +30,18 @@ pub(super) async fn run_timers(shared: Arc<Shared>) {
         if state.is_closed {
             return;
         }
+
         state.session.handle_tick(now_us, &mut answers);
+
         let nodes = state.session.topology().map_or(&[][..], |topology| &topology.nodes);
         let joined: Vec<NodeId> =
             nodes.iter().map(|node| node.id).filter(|node| !state.maintained.contains(node)).collect();
         state.maintained.extend(&joined);
+
         disconnected_ticks = if state.session.is_disconnected() { disconnected_ticks + 1 } else { 0 };
         let is_lost = disconnected_ticks >= MAX_DISCONNECTED_TICKS && !state.is_discovering;
         state.is_discovering |= is_lost;
+
         shared.finish(state, &mut answers, &mut wakers);
         for node in joined {
             tokio::spawn(maintain::maintain_stream(shared.clone(), node, None));

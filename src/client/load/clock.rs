@@ -1,4 +1,8 @@
-//! Cluster time in the client, for the admission time that the rows of a batch share (protocol rule 67).
+//! An estimate of cluster time in the client.
+//!
+//! The rows of a batch share one *admission time*, the cluster time at which the grid came to know them
+//! (protocol rule 67). They go to several nodes, so the loader sets that time, from a reading of one node's
+//! clock.
 
 use std::time::Duration;
 

@@ -1,4 +1,13 @@
-//! The client's driver of a [`Load`].
+//! [`Loader`], which writes many rows to a map.
+//!
+//! The decisions are made by [`Load`], a state machine without I/O: it checks rows, forms batches, chooses
+//! what to retry, and keeps the report. The loader does the I/O around it. Pushed rows wait in a [`Queue`],
+//! and leave it in *parts*. Each part is sent as one or more batches, until each of its rows has a final
+//! answer.
+//!
+//! Rows that count in the windows of the same entity, such as one merchant, may go to different partitions.
+//! Such a batch is *ordered*: each row carries its rank among those rows, by which the nodes keep their
+//! order.
 
 use std::mem;
 
@@ -81,7 +90,9 @@ pub struct Loader {
     map: Map,
     load: Load<Put>,
     queue: Queue,
+    /// Counts the writes to each row, which tells them apart under one idempotency key.
     occurrences: Occurrences,
+    /// Adapts the rows if the map gains a column during the load.
     repacker: Repacker,
     /// Whether a row of the last batch has found no primary within the timeout.
     has_outage: bool,
@@ -130,13 +141,14 @@ impl Loader {
                 sent.map(|()| next)?
             };
         }
+
         self.close();
         self.send_all(&mut results).await?;
         Ok(Loaded { results, report: self.report().await })
     }
 
-    /// Puts the rows at the positions that are due, without a report, and without retries beyond those of the
-    /// session. The other rows only count as occurrences, and their results are placeholders.
+    /// Puts the rows whose positions satisfy `is_due`, without a report, and without retries beyond those of
+    /// the session. The other rows only count as occurrences, and their results are placeholders.
     pub(super) async fn put_once(
         mut self,
         rows: Vec<Packed>,
@@ -168,7 +180,9 @@ impl Loader {
 
     async fn send_all(&mut self, results: &mut [Result<RowOutcome<Put>>]) -> Result<()> {
         while let Some(answers) = self.send().await? {
-            answers.into_iter().for_each(|answer| results[answer.position as usize] = answer.result);
+            for answer in answers {
+                results[answer.position as usize] = answer.result;
+            }
         }
         Ok(())
     }
@@ -181,6 +195,7 @@ impl Loader {
                 "`LoadMode::Update` and `LoadMode::Correction` take patches, the other modes whole rows",
             )));
         }
+
         let corrects = mode == LoadMode::Correction;
         let mode = if mode == LoadMode::History { PutMode::History } else { PutMode::Always }.into();
         let verb = match (self.load.admit(&key, value.packed())?, value) {
@@ -189,16 +204,20 @@ impl Loader {
             }
             (_, LoadValue::Patch(patch)) => Patch { corrects, ..patch }.into(),
         };
+
         let occurrence = self.count_occurrence(&key, &verb);
         self.queue.pushed.push_back(Entry { position, key, verb, occurrence });
         Ok(())
     }
 
+    /// Counts a write, and returns the number of earlier ones to the same row; 0 without an idempotency key.
     fn count_occurrence(&mut self, key: &Key, verb: &Verb) -> u32 {
         if !self.map.has_idempotency_key() {
             return 0;
         }
-        // A row whose key cannot be completed is refused when it is encoded.
+
+        // A put's key may take its affinity from the row. A row whose key cannot be completed is refused when
+        // it is encoded.
         let whole = match (verb, &self.map.description().schema) {
             (Verb::Put(put), Some(schema)) if schema.affinity().is_some() => {
                 RowRef::trusted(schema, &put.value).ok().and_then(|row| with_affinity(key.clone(), row).ok())
@@ -227,6 +246,7 @@ impl Loader {
     pub async fn send(&mut self) -> Result<Option<Vec<LoadAnswer>>> {
         let affinity = self.map.description().schema.as_ref().and_then(|schema| schema.affinity());
         let Some(step) = self.queue.next(affinity.is_some()) else { return Ok(None) };
+
         let mut part = Vec::new();
         let mut answers = Vec::new();
         let may_hold = matches!(step, Step::Send(_));
@@ -236,16 +256,21 @@ impl Loader {
                 self.map.scan_keys(|key| lookup.offer(key)).await?;
                 self.queue.lookup = Some(lookup);
             }
-            Step::Release(updates) => updates.into_iter().for_each(|(update, found)| match found {
-                Found::One(key) if key == update.key => part.push(update),
-                Found::One(key) => {
-                    let occurrence = self.count_occurrence(&key, &update.verb);
-                    part.push(Entry { key, occurrence, ..update });
+            Step::Release(updates) => {
+                for (update, found) in updates {
+                    match found {
+                        Found::One(key) if key == update.key => part.push(update),
+                        Found::One(key) => {
+                            let occurrence = self.count_occurrence(&key, &update.verb);
+                            part.push(Entry { key, occurrence, ..update });
+                        }
+                        Found::Absent => answers.push(self.record(update, Ok(RowOutcome::Absent))),
+                        Found::Ambiguous => answers.push(self.record(update, Ok(RowOutcome::Ambiguous))),
+                    }
                 }
-                Found::Absent => answers.push(self.record(update, Ok(RowOutcome::Absent))),
-                Found::Ambiguous => answers.push(self.record(update, Ok(RowOutcome::Ambiguous))),
-            }),
+            }
         }
+
         answers.reserve(part.len());
         for (put, entry) in self.write(&mut part).await.into_iter().zip(part) {
             let settled = match &put {
@@ -254,7 +279,9 @@ impl Loader {
             };
             let result =
                 put.map(|put| if put.applied { RowOutcome::Applied(put) } else { RowOutcome::Absent });
-            answers.extend(settled.map(|entry| self.record(entry, result)));
+            if let Some(entry) = settled {
+                answers.push(self.record(entry, result));
+            }
         }
         Ok(Some(answers))
     }
@@ -262,6 +289,7 @@ impl Loader {
     /// Sends batches until each row has its answer.
     async fn write(&mut self, part: &mut [Entry]) -> Vec<Result<Put>> {
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
+
         let mut clock = None;
         while let Some((mut batch, turns)) = self.next_batch(part).await {
             if clock.is_none() {
@@ -270,24 +298,30 @@ impl Loader {
             if let Some(clock) = &clock {
                 date_batch(&mut batch, clock.now_us());
             }
+
             for (at, attempt) in batch.iter().enumerate() {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
                     let turns = turns.get(at).map_or(&[][..], Vec::as_slice);
                     *put = mem::take(put).with_precedence(attempt.precedence).with_turns(turns);
                 }
             }
+
             let permit = self.map.client().ordered_rows().admit(&turns).await;
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
+
             self.load.check_order(&turns, &puts);
             self.has_outage =
                 puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
+
+            // An `outdated` row was packed under a former schema. It is sent again if it can be repacked.
             let is_outdated =
                 |put: &Result<Put>| put.as_ref().is_err_and(|error| error.class == Class::Outdated);
             if puts.iter().any(is_outdated) && self.repacker.follow(&self.map).await {
                 // Rows without an answer are in the next batch again.
                 (batch, puts) = batch.into_iter().zip(puts).filter(|(_, put)| !is_outdated(put)).unzip();
             }
+
             if let Some(backoff) = self.load.answer(batch, puts, fastrand::u64(..)) {
                 if let Some(warning) = self.load.pace_warning()
                     && let Some(listener) = self.pace_listener.take()
@@ -296,6 +330,7 @@ impl Loader {
                 }
                 tokio::time::sleep(backoff).await;
             }
+
             // The refusal of a closed client would blame the rows, and deny that an attempt may have taken
             // effect.
             if self.map.client().is_closed() {
@@ -322,11 +357,12 @@ impl Loader {
             && !self.map.description().window_columns.is_empty()
     }
 
-    /// The next rows to send together, with their turns if they are ordered.
+    /// The next rows to send together, with their ranks if they are ordered.
     async fn next_batch(&mut self, part: &[Entry]) -> Option<(Vec<Attempt>, Vec<Vec<Turn>>)> {
         let is_ordered = self.takes_turns();
         let most = if is_ordered { self.map.client().ordered_rows().per_batch } else { BATCH_ROWS };
         let batch = self.load.next_batch(most)?;
+
         if !is_ordered || batch.len() == 1 {
             return Some((batch, Vec::new()));
         }
@@ -337,6 +373,7 @@ impl Loader {
         Some((batch, turns))
     }
 
+    /// Sends one batch, and returns the results in its order.
     async fn attempt(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Result<Put>> {
         let repacked = self.repacker.repack(batch.iter().map(|attempt| &part[attempt.row].verb));
         let ops = Vec::from_iter(batch.iter().enumerate().map(|(at, attempt)| {
@@ -350,6 +387,7 @@ impl Loader {
         self.map.put_answers(self.map.call_each(&ops).await).await
     }
 
+    /// Counts the final result of a row for the report, and turns it into an answer.
     fn record(
         &mut self,
         Entry { position, key, verb, .. }: Entry,

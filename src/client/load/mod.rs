@@ -1,4 +1,8 @@
-//! Many rows in one call: batches, loads and updates.
+//! Writes many rows in one call: [`Map::put_all`], [`Map::load`] and [`Map::update_all`].
+//!
+//! These methods pack the caller's values under the map's schema, and hand them to a [`Loader`], which
+//! batches, orders and retries them. Rows are loaded either *live*, like single puts, or as *history*: old
+//! rows, whose context (values from other entities and maps) a backfill job computes afterwards.
 
 mod clock;
 mod loader;
@@ -58,6 +62,8 @@ impl Map {
     {
         let entries = Vec::from_iter(entries.into_iter().map(|(key, value)| (key.into_key(), value)));
         let mut results = self.put_entries(&entries, |_| true).await?;
+
+        // Rows that were packed under a former schema are packed and sent once more.
         let is_outdated = |at: &usize| matches!(&results[*at], Err(error) if error.class == Class::Outdated);
         let outdated = BTreeSet::from_iter((0..results.len()).filter(is_outdated));
         if !outdated.is_empty() && self.refresh().await.is_ok() {
@@ -70,7 +76,7 @@ impl Map {
         Ok(results)
     }
 
-    /// Packs all rows under one schema, and sends those whose positions are due.
+    /// Packs all rows under one schema, and sends those whose positions satisfy `is_due`.
     async fn put_entries<T: Serialize>(
         &self,
         entries: &[(Result<Key>, T)],
@@ -89,6 +95,7 @@ impl Map {
             }
             rows.require_inputs(&present)?;
         }
+
         Loader::new(self.clone(), rows.plan, LoadInput::Rows).put_once(rows.packed, is_due).await
     }
 
@@ -103,6 +110,7 @@ impl Map {
         if !plan.needs_whole_input() {
             return self.put_all_as(PutMode::Always, entries).await;
         }
+
         let rows =
             Vec::from_iter(entries.into_iter().map(|(key, row)| Ok((key.into_key()?, LoadValue::Row(row)))));
         Loader::new(self.clone(), plan, LoadInput::Rows).put_once(rows, |_| true).await
@@ -222,6 +230,7 @@ impl Rows {
         let schema = map.require_schema()?;
         let plan = map.plan_load(options)?;
         let mut omitted = BTreeSet::new();
+
         let patcher = plan.mode().takes_patches().then(|| Patcher::new(schema.clone())).transpose()?;
         let packed = Vec::from_iter(entries.map(|(key, value)| match &patcher {
             Some(patcher) => pack_patch(patcher, key?, &value),
@@ -235,6 +244,7 @@ impl Rows {
     }
 }
 
+/// Packs an update, which assigns the columns that `value` has fields for.
 fn pack_patch(patcher: &Patcher, key: Key, value: &impl Serialize) -> Packed {
     let values = to_row(patcher.schema(), value)?;
     // A packed row does not tell a null field from a missing one.
@@ -244,6 +254,7 @@ fn pack_patch(patcher: &Patcher, key: Key, value: &impl Serialize) -> Packed {
     patcher.patch(key, &columns, values).map(|(key, patch)| (key, LoadValue::Patch(patch)))
 }
 
+/// Packs a whole row, and adds to `omitted` the columns that `value` has no field for.
 fn pack_whole(
     map: &Description,
     plan: &LoadPlan,
@@ -253,6 +264,9 @@ fn pack_whole(
     let schema = map.require_schema()?;
     let packed = to_row_into(Builder::new(schema).with_writable(plan.writable()), value)?;
     let row = RowRef::trusted(schema, &packed)?;
+
+    // A packed row does not tell a null field from a missing one, so the value is also serialized as JSON,
+    // but only if it has a null.
     let fields = LazyCell::new(|| serde_json::to_value(value));
     let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
     for (at, column) in schema.columns().iter().enumerate() {

@@ -1,8 +1,12 @@
-//! PURE: the rows of a load that wait to be sent. Updates whose keys lack their affinity are held for one
-//! scan of the map's keys.
+//! PURE: the rows of a load that wait to be sent.
 //!
-//! Where the affinity is no column, such a key may be complete: it is tried first, and held only if it is
-//! absent.
+//! Whole rows pass straight through. Updates may not: a stored key can include an *affinity*, which selects
+//! its partition, and an update may name only the rest of the key. Such updates are *held* until the input
+//! ends or they take too much memory. One scan of the map's keys then finds their rows, and they are
+//! *released* in their order.
+//!
+//! If the affinity is not a column of the map, a key without one may be complete. Its update is tried first,
+//! and held only if the row is absent.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -26,7 +30,8 @@ pub(super) struct Entry {
     pub(super) position: u64,
     pub(super) key: Key,
     pub(super) verb: Verb,
-    /// The same in all its attempts; 0 without an idempotency key.
+    /// The number of earlier writes to the row. It is the same in all attempts, and 0 without an idempotency
+    /// key.
     pub(super) occurrence: u32,
 }
 
@@ -64,9 +69,11 @@ impl Queue {
             if is_due && !self.held.is_empty() {
                 return self.release();
             }
+
             if let Verb::Put(_) = self.pushed.front()?.verb {
                 return Some(Step::Send(mem::take(&mut self.pushed).into()));
             }
+
             let part = Vec::from_iter(take_part(&mut self.pushed));
             // A key with an affinity must not overtake one without, which may mean its row.
             let without = part.iter().filter(|update| update.key.affinity().is_none()).count();
@@ -75,7 +82,9 @@ impl Queue {
             if !self.holds_all {
                 return Some(Step::Send(part));
             }
-            part.into_iter().for_each(|update| self.hold(update));
+            for update in part {
+                self.hold(update);
+            }
         }
     }
 
@@ -95,17 +104,21 @@ impl Queue {
         self.held.push_back(update);
     }
 
+    /// Asks for the scan or, once it is done, releases the next part of the held updates.
     fn release(&mut self) -> Option<Step> {
         let Some(lookup) = &self.lookup else {
             // Holding begins at a key without an affinity, so there is one to look up.
             return KeyLookup::new(self.held.iter().map(|update| &update.key)).map(Step::Scan);
         };
+
         let part = Vec::from_iter(take_part(&mut self.held).map(|update| {
             let found = lookup.find(&update.key);
             (update, found)
         }));
         if self.held.is_empty() {
-            (self.lookup, self.held_bytes, self.holds_all) = (None, 0, false);
+            self.lookup = None;
+            self.held_bytes = 0;
+            self.holds_all = false;
             self.absent.clear();
         }
         Some(Step::Release(part))

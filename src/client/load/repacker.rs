@@ -1,5 +1,8 @@
-//! Rows of a load whose map gains a column meanwhile. As in a batch over HTTP, that column is null, like in
-//! the rows stored before.
+//! Lets a load go on when its map gains a column.
+//!
+//! Nodes refuse rows that were packed under the former schema as `outdated`. The loader then adopts the new
+//! schema, and packs its rows again with a null in the new column, like the rows stored before. A batch over
+//! HTTP behaves the same.
 
 use std::sync::Arc;
 
@@ -11,7 +14,7 @@ use embergrid_types::SchemaId;
 
 use crate::{Map, wire::v1::op::Verb};
 
-/// The default repacks nothing.
+/// Converts the rows of a load to a later schema. The default repacks nothing.
 #[derive(Debug, Default)]
 pub(super) struct Repacker {
     /// The schema under which the load began. Rows of an older one would erase a column, and stay outdated.
@@ -25,10 +28,8 @@ impl Repacker {
     /// a stream, which might go on erasing the column indefinitely.
     pub(super) fn new(map: &Map, input: LoadInput) -> Self {
         let opened = map.description().schema.as_ref().map(|schema| schema.id());
-        Repacker {
-            opened: opened.filter(|_| input != LoadInput::Stream && !map.has_idempotency_key()),
-            target: None,
-        }
+        let may_repack = input != LoadInput::Stream && !map.has_idempotency_key();
+        Repacker { opened: if may_repack { opened } else { None }, target: None }
     }
 
     /// Adopts the map's present schema. False if that is no newer, or a model or a rule would read a null in
@@ -36,6 +37,7 @@ impl Repacker {
     pub(super) async fn follow(&mut self, map: &Map) -> bool {
         let Some(opened) = self.opened else { return false };
         let Ok(present) = map.refresh().await else { return false };
+
         let sent = self.target.as_ref().map_or(opened, |schema| schema.id());
         let fits = present.schema.as_ref().is_some_and(|schema| {
             schema.id() > sent && !added_since(schema, opened).any(|at| present.model_inputs.contains(&at))

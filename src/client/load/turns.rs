@@ -1,4 +1,9 @@
-//! The order of a batch in the windows of other entities (protocol rule 93).
+//! Orders the rows of a batch in the windows of other entities (protocol rule 93).
+//!
+//! A row may read and count in the windows of another entity, as a card's payment does in those of its
+//! merchant. The rows of a batch go to different partitions, and would reach the merchant's window state in
+//! any order. So the client finds the window states of each row, and gives the row its *rank* among those of
+//! the batch that share each state. The nodes make a row wait for those of lower rank.
 
 use std::time::Duration;
 
@@ -18,7 +23,7 @@ use crate::{
     },
 };
 
-/// Limits the rows in flight of batches with turns to half of a session's request numbers. Otherwise the rows
+/// Limits the rows in flight of batches with ranks to half of a session's request numbers. Otherwise the rows
 /// for one node could take all numbers, and wait there for rows that cannot be sent.
 #[derive(Debug)]
 pub(crate) struct OrderedRows {
@@ -39,7 +44,7 @@ impl OrderedRows {
         }
     }
 
-    /// Waits until a batch with these turns may be sent. The wait has a timeout, so that calls do not queue
+    /// Waits until a batch with these ranks may be sent. The wait has a timeout, so that calls do not queue
     /// up in an outage.
     pub(super) async fn admit(&self, turns: &[Vec<Turn>]) -> Option<SemaphorePermit<'_>> {
         if turns.iter().all(Vec::is_empty) {
@@ -50,7 +55,7 @@ impl OrderedRows {
 }
 
 impl Map {
-    /// The turns of each packed row of a batch. A row whose entities cannot be found gets none: its put
+    /// The ranks of each packed row of a batch. A row whose entities cannot be found gets none: its put
     /// reports the error.
     pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
         let map = self.description();

@@ -1,4 +1,8 @@
-//! Errors on the wire: as the result of one operation, or as the status of a whole call.
+//! Errors on the wire: as the result of one operation, or as the gRPC status of a whole call.
+//!
+//! A status has a standard code and a text, which any gRPC client understands. A binary trailer adds the
+//! whole error, so that the SDK recovers its exact class and hint. A status without that trailer, such as one
+//! from the transport, is classified by its code.
 
 use embergrid_types::{Class, Error};
 use prost::Message;
@@ -84,16 +88,21 @@ pub fn to_status(error: Error) -> Status {
         Class::Internal => Code::Internal,
         Class::Outdated => Code::FailedPrecondition,
     };
+
     let mut wire = v1::Error::from(error.clone());
     cut(&mut wire.message);
-    wire.hint.as_mut().map(cut);
+    if let Some(hint) = &mut wire.hint {
+        cut(hint);
+    }
     let mut message = error.to_string();
     cut(&mut message);
+
     let mut status = Status::new(code, message);
     status.metadata_mut().insert_bin(TRAILER, MetadataValue::from_bytes(&wire.encode_to_vec()));
     status
 }
 
+/// Truncates a text to [`MAX_TEXT_BYTES`], at a character boundary.
 fn cut(text: &mut String) {
     let end = (0..=MAX_TEXT_BYTES.min(text.len())).rev().find(|at| text.is_char_boundary(*at));
     text.truncate(end.unwrap_or(0));
@@ -105,6 +114,7 @@ pub fn from_status(status: Status) -> Error {
     if let Some(wire) = trailer.and_then(|bytes| v1::Error::decode(bytes).ok()) {
         return wire.into();
     }
+
     let class = match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Class::Invalid,
         Code::NotFound => Class::NotFound,

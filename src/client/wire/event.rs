@@ -1,4 +1,4 @@
-//! The names of the kinds of events.
+//! The names by which a subscriber selects kinds of events.
 
 use embergrid_types::{Error, Result, shown_name};
 

@@ -1,4 +1,4 @@
-//! The frames of a session, their operations and replies left packed.
+//! The frames of a session, the stream over which a client sends operations on rows and a node replies.
 //!
 //! They are the messages `ClientFrame` and `ServerFrame` of `proto/`, byte for byte. A frame carries hundreds
 //! of operations, and decoding each into a struct, with reference counts for its key and value, costs more
@@ -145,11 +145,14 @@ impl<const FIELD: u32> Packed<FIELD> {
     #[inline]
     pub fn push_packed(&mut self, head: &[u8], rest: &[u8]) {
         const { assert!(FIELD < 16, "the key of the field takes one byte") };
+
+        // A length below 128 is a varint of one byte.
         if let len @ ..0x80 = head.len() + rest.len() {
             self.0.extend_from_slice(&[short_key(FIELD as u8, WireType::LengthDelimited), len as u8]);
             self.0.extend_from_slice(head);
             return self.0.extend_from_slice(rest);
         }
+
         let mut element = self.push_zeros(head.len() + rest.len());
         element.put_slice(head);
         element.put_slice(rest);
@@ -194,6 +197,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         if self.0.len() <= bytes {
             return Packed(self.0.split());
         }
+
         let mut end = 0;
         while let Some((_, next)) = element(&self.0[end..]) {
             if end > 0 && end + next > bytes {
@@ -212,7 +216,9 @@ impl<const FIELD: u32> Packed<FIELD> {
     ) -> Result<(), DecodeError> {
         let mut message = Bytes::new();
         encoding::bytes::merge(wire_type, &mut message, buf, ctx)?;
-        // The elements that follow are copied in one piece. The caller continues after them.
+
+        // The elements of this field that follow directly are copied in one piece, and prost's decoding loop
+        // continues after them.
         let following = &buf.chunk()[..whole_elements(buf.chunk(), FIELD)];
         self.0.reserve(MAX_HEAD_BYTES + message.len() + following.len());
         self.push_packed(&message, &[]);

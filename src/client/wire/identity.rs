@@ -1,4 +1,5 @@
-//! The identity of a map: a name can pass to a new map, and an id to a map of another cluster.
+//! Checks that a request still concerns the map that the client has opened. A name can pass to a new map, and
+//! an id to a map of another cluster, so a map's identity is its cluster and its id together.
 
 use embergrid_types::{Error, Result};
 
@@ -27,6 +28,11 @@ pub fn check_cluster(opened_in: u64, present: u64) -> Result<()> {
     if opened_in == present {
         return Ok(());
     }
-    Err(Error::not_found(format!("the map was opened in the cluster {opened_in:016x}, but the cluster {present:016x} answers now"))
-        .hint("check the address, and open the map by its name again; nodes that restart without their data directories form a new cluster"))
+    Err(Error::not_found(format!(
+        "the map was opened in the cluster {opened_in:016x}, but the cluster {present:016x} answers now"
+    ))
+    .hint(
+        "check the address, and open the map by its name again; nodes that restart without their data \
+         directories form a new cluster",
+    ))
 }

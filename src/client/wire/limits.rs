@@ -10,6 +10,6 @@ pub const MAX_EXECUTE_BYTES: usize = 128 << 10;
 /// The maximum number of requests of one session that may be unanswered at once (protocol rule 11).
 pub const MAX_OUTSTANDING: u32 = 4096;
 
-/// The maximum size of an encoded `SqlRequest` in a session, in bytes. Decoding it takes no more than a turn
-/// of the session.
+/// The maximum size of an encoded `SqlRequest` in a session, in bytes. Decoding it takes no more than one
+/// time slice of the session.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 10;

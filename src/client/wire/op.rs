@@ -1,4 +1,9 @@
-//! One operation of a frame, decoded without copying.
+//! Decodes one operation of a client's frame without copying, and converts between its fields and Embergrid's
+//! types.
+//!
+//! A node decodes every operation that it receives, so [`OpRef`] replaces the generated decoder of the
+//! message `Op`. It borrows the key from the frame, and has a fast path for a plain put. The field numbers
+//! are those of `proto/`; property tests compare both decoders.
 
 use std::num::{NonZeroI64, NonZeroU64};
 
@@ -56,27 +61,30 @@ impl<'a> OpRef<'a> {
         let map = op.number(3)? as u32;
         let key = op.bytes(4)?;
         let deadline_ms = op.number(5)? as u32;
+
         let mut put = Ordered(op.bytes(7)?);
         let value = put.bytes(1)?;
         let mode = put.number(2)? as i32;
-        (op.0.is_empty() && put.0.is_empty()).then(|| {
-            let verb =
-                Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
-            OpRef {
-                tag,
-                number,
-                map,
-                cluster: None,
-                idempotency_key: None,
-                occurrence: 0,
-                key,
-                deadline_ms,
-                verb,
-                is_too_long: false,
-            }
+        if !op.0.is_empty() || !put.0.is_empty() {
+            return None;
+        }
+
+        let verb = Some(Verb::Put(v1::PutOp { value: element.handle(value), mode, ..Default::default() }));
+        Some(OpRef {
+            tag,
+            number,
+            map,
+            cluster: None,
+            idempotency_key: None,
+            occurrence: 0,
+            key,
+            deadline_ms,
+            verb,
+            is_too_long: false,
         })
     }
 
+    /// Reads any operation, with its fields in any order.
     fn read_any(element: Element<'a>) -> Result<Self, DecodeError> {
         let mut op = Self::default();
         let mut rest = element.bytes();
@@ -177,7 +185,8 @@ impl v1::PutOp {
         }
     }
 
-    /// The row's turns in its batch, one for each window state: a second would be neither taken nor skipped.
+    /// The row's ranks among the rows of its batch that share a window state. Only the lowest is kept for
+    /// each state: a second would be neither taken nor skipped.
     ///
     /// # Errors
     /// `invalid` if there are too many, or one is malformed.
@@ -191,18 +200,21 @@ impl v1::PutOp {
                 rank: turn.rank.try_into().ok()?,
             })
         };
-        let turns = (self.turns.len() <= MAX_TURNS).then(|| self.turns.iter().map(turn).collect()).flatten();
-        let mut turns: Vec<Turn> = turns.ok_or_else(|| {
+
+        let turns: Option<Vec<Turn>> =
+            if self.turns.len() <= MAX_TURNS { self.turns.iter().map(turn).collect() } else { None };
+        let mut turns = turns.ok_or_else(|| {
             Error::invalid("the `turns` of a put are malformed").hint(format!(
                 "send at most {MAX_TURNS}, each with a `window`, and with `section` and `rank` below 256"
             ))
         })?;
+
         turns.sort_unstable();
         turns.dedup_by_key(|turn| turn.window);
         Ok(turns)
     }
 
-    /// The same put with these turns.
+    /// The same put with these ranks.
     #[must_use]
     pub fn with_turns(self, turns: &[Turn]) -> Self {
         let turn = |turn: &Turn| v1::Turn {
@@ -239,6 +251,7 @@ impl From<v1::PatchOp> for Patch {
     }
 }
 
+/// Decodes a put whose value shares the memory of the frame.
 fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> {
     let mut put = v1::PutOp::default();
     while !rest.is_empty() {
@@ -391,7 +404,9 @@ mod tests {
 
         #[test]
         fn refuses_what_the_generated_code_refuses(
-            op in (verb(), any::<u64>()).prop_map(|(verb, number)| v1::Op { tag: 1, number, map: 1, key: "key".into(), verb, ..Default::default() }),
+            op in (verb(), any::<u64>()).prop_map(|(verb, number)| {
+                v1::Op { tag: 1, number, map: 1, key: "key".into(), verb, ..Default::default() }
+            }),
             at: prop::sample::Index,
             byte: u8,
         ) {

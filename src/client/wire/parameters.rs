@@ -1,4 +1,4 @@
-//! The parameters of SQL as protobuf.
+//! Converts the named parameters of SQL to protobuf, for the client, and back, for the node.
 
 use embergrid_base::row::{Parameter, Parameters};
 use embergrid_types::{Error, Result, Timestamp, shown_name};
@@ -11,6 +11,7 @@ use super::v1::{self, parameter::Kind as Form, value::Kind};
 /// Those of [`Parameters::check`], and `invalid` for an interval in a list.
 pub fn encode_parameters(parameters: &Parameters) -> Result<Vec<v1::Parameter>> {
     parameters.check()?;
+
     let encode = |(name, parameter): (&str, &Parameter)| {
         let kind = match parameter {
             Parameter::Interval(ms) => Form::IntervalMs(*ms),
@@ -62,6 +63,7 @@ pub fn decode_parameters(encoded: Vec<v1::Parameter>) -> Result<Parameters> {
             return Err(wrong("is given twice"));
         }
     }
+
     parameters.check().map(|()| parameters)
 }
 

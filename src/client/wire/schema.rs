@@ -1,4 +1,5 @@
-//! Schemas on the wire.
+//! Converts schemas to and from protobuf. A stored row keeps the layout of the schema that it was written
+//! under, so a schema travels together with all its ancestors, oldest first.
 
 use std::sync::Arc;
 
@@ -106,12 +107,14 @@ pub(crate) fn column(wire: &v1::Column) -> Result<Column> {
         Error::internal(format!("the column `{}` has a kind that this client does not know", wire.name))
             .hint("update the client")
     })?;
+
     let column = match wire.score {
         true => Column::score(wire.name.clone(), kind),
         false => Column::new(wire.name.clone(), kind),
     };
     let mut column = if wire.nullable { column.nullable() } else { column };
-    (column.is_derived, column.is_affinity) = (wire.rolling, wire.affinity);
+    column.is_derived = wire.rolling;
+    column.is_affinity = wire.affinity;
     Ok(column.range(wire.min, wire.max))
 }
 

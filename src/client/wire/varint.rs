@@ -1,4 +1,6 @@
-//! Inlined paths for the short numbers of protobuf. Everything else, and every error, is left to the library.
+//! Inlined fast paths for decoding protobuf: varints of up to three bytes, and field keys of one byte. They
+//! serve the hand-written decoders of frames and operations. Everything else, and every error, is left to
+//! prost.
 
 use prost::{
     DecodeError,
@@ -31,6 +33,7 @@ pub(super) fn varint(bytes: &mut &[u8]) -> Result<u64, DecodeError> {
 /// Takes the number and the type of a field off the bytes.
 #[inline(always)]
 pub(super) fn key(bytes: &mut &[u8]) -> Result<(u32, WireType), DecodeError> {
+    // A key is `field << 3 | wire type`, so this range has the fields 1 to 15.
     let Some((&key @ 8..0x80, rest)) = bytes.split_first() else { return encoding::decode_key(bytes) };
     let wire_type = match key & 7 {
         0 => WireType::Varint,

@@ -1,5 +1,9 @@
-//! Opens TCP connections. After the TLS handshake, the dialler sends its node id (8 bytes) and the index of a
-//! slot (1 byte). The other end confirms with one byte.
+//! Opens the TCP connections that accompany the QUIC connection between two nodes. They carry replication at
+//! less CPU cost.
+//!
+//! A node has a fixed number of *slots* for each peer, each for one TCP connection. After the TLS handshake,
+//! the dialler sends its node id (8 bytes) and the index of a slot (1 byte). The other end confirms with one
+//! byte. Both ends check that the other shows the same certificate as on the QUIC connection.
 
 use std::{collections::VecDeque, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -44,6 +48,7 @@ pub(super) async fn dial(shared: &Shared, quic: &Connection, slot: usize) -> io:
     let name = ServerName::try_from(ANY_NODE).map_err(io::Error::other)?;
     let mut stream = shared.identity.connector.connect(name, socket).await?.into();
     check_peer(&stream, quic)?;
+
     stream.write_all(&[&shared.me().0.to_le_bytes()[..], &[slot as u8]].concat()).await?;
     stream.flush().await?;
     stream.read_u8().await?;
@@ -73,9 +78,11 @@ pub(crate) async fn listen(shared: Arc<Shared>) {
             sleep(RETRY_DELAY).await;
             continue;
         };
+
         let handshake = timeout(HANDSHAKE, accept(Arc::clone(&shared), socket));
         // A node logs the failures of its own attempts. All others are strangers, such as port scanners.
         handshakes.extend(shared.spawn(async { drop(handshake.await) }));
+
         if handshakes.len() > MAX_HANDSHAKES
             && let Some(oldest) = handshakes.pop_front()
         {
@@ -88,6 +95,7 @@ async fn accept(shared: Arc<Shared>, socket: TcpStream) -> io::Result<()> {
     let mut stream: Stream = shared.identity.acceptor.accept(configure(socket)?).await?.into();
     let node = NodeId(stream.read_u64_le().await?);
     let slot = stream.read_u8().await?;
+
     if let Some(remote) = shared.remotes.find(node)
         && let Some(slot) = remote.tcp.get(usize::from(slot))
     {
@@ -100,10 +108,12 @@ async fn accept(shared: Arc<Shared>, socket: TcpStream) -> io::Result<()> {
 async fn bind_when_free(at: SocketAddr) -> TcpListener {
     let mut bound = bind(at).inspect_err(|error| {
         tracing::warn!(
-            "cannot listen for peers at TCP {at}: {error}. Replication takes more CPU time until that port is free, \
+            "cannot listen for peers at TCP {at}: {error}. Replication takes more CPU time until that port \
+             is free, \
              or `node.peer_listen` names another"
         );
     });
+
     loop {
         if let Ok(listener) = bound {
             return listener;

@@ -1,4 +1,9 @@
-//! One TCP connection to a peer, which is replaced whenever it fails.
+//! A slot: the place of one TCP connection to a peer, which is replaced whenever it fails.
+//!
+//! These connections carry replication at less CPU cost than QUIC, and last no longer than the QUIC
+//! connection that they accompany. The node that has dialled that one also dials the slots, with backoff. On
+//! the other node, the listener *offers* each accepted stream to its slot, which checks the peer's
+//! certificate before it uses the stream.
 
 use std::{future::poll_fn, io, sync::Arc, time::Duration};
 
@@ -82,16 +87,20 @@ impl Slot {
                 Ok(stream) => self.serve(stream, receiver).await?,
                 Err(error) => error.to_string(),
             };
+
             if started.elapsed() > MAX_REDIAL_DELAY {
-                (backoff, failing_since) = (REDIAL, None);
+                backoff = REDIAL;
+                failing_since = None;
             }
             if failing_since.get_or_insert_with(Instant::now).elapsed() > WARN_AFTER {
                 let who = format!("node {} at TCP {}", receiver.peer.lock().node, quic.remote_address());
                 let text = format!(
-                    "{cause}. Replication takes more CPU time without it: open the peer port for TCP as well as UDP"
+                    "{cause}. Replication takes more CPU time without it: open the peer port for TCP as well \
+                     as UDP"
                 );
                 receiver.shared.not_connected(who, &Refusal::unreachable(text));
             }
+
             tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         }
     }
@@ -113,6 +122,7 @@ impl Slot {
         }
     }
 
+    /// Waits for an offered stream that leads to the same process as `quic`. Others are dropped.
     async fn next_offer(&self, quic: &Connection) -> Stream {
         loop {
             self.has_offer.notified().await;
@@ -132,6 +142,7 @@ impl Slot {
         self.outbox.open(vec![writer]);
         metrics.connections.rise();
         let _open = CloseOnDrop { slot: self, metrics };
+
         tokio::select! {
             // Before the reader, which may use up the task's budget.
             biased;
@@ -145,6 +156,7 @@ impl Slot {
     }
 }
 
+/// Closes the outbox of a slot when its connection ends, also if the task is aborted.
 struct CloseOnDrop<'a> {
     slot: &'a Slot,
     metrics: &'a LaneMetrics,
