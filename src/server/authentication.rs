@@ -1,4 +1,8 @@
-//! Authentication of requests: TLS where it is required, and the bearer token.
+//! Authentication of HTTP and gRPC requests.
+//!
+//! The [`Authenticator`] refuses a request from another machine without TLS where that is required, and has
+//! the service check its bearer token. From then on, the request's memory and its connection's time are
+//! charged to that user, who is called a *tenant* in these accounts.
 
 use std::{
     collections::BTreeSet,
@@ -47,6 +51,7 @@ impl Authenticator {
         let call = call_at(request.uri.path());
         let address = self.check_transport(request)?;
         let caller = self.service.authenticate(call, address, || bearer_token(&request.headers)).await?;
+
         if let Some(connection) = connection {
             connection.assign(caller.tenant());
         }
@@ -59,7 +64,7 @@ impl Authenticator {
     /// Refuses a request without TLS where that is required, and returns the client's address.
     pub(super) fn check_transport(&self, request: &Parts) -> Result<Option<IpAddr>> {
         let connection = request.extensions.get::<Connection>();
-        let address = connection.and_then(|it| it.address);
+        let address = connection.and_then(|connection| connection.address);
         if self.requires_tls {
             check_private(connection).inspect_err(|error| {
                 self.service.audit_refusal(call_at(request.uri.path()), address, error)
@@ -70,8 +75,13 @@ impl Authenticator {
 
     /// The tenant to charge for a request before it is routed.
     pub(super) fn tenant(&self, headers: &HeaderMap) -> Tenant {
-        let token = self.service.requires_token().then(|| bearer_token(headers).ok()).flatten();
-        token.map_or(Tenant::ANONYMOUS, |token| self.service.tenant_of(&token))
+        if self.service.requires_token()
+            && let Ok(token) = bearer_token(headers)
+        {
+            self.service.tenant_of(&token)
+        } else {
+            Tenant::ANONYMOUS
+        }
     }
 }
 
@@ -101,8 +111,8 @@ fn check_private(connection: Option<&Connection>) -> Result<()> {
     match connection {
         Some(connection) if !connection.is_private() => {
             Err(Error::new(Class::Denied, "this node requires TLS").hint(
-                "run `embergrid cluster ca` on the node's machine to get the CA certificate; commands take the file from \
-                 `--ca` or EMBERGRID_CA, and HTTP clients must use `https://`",
+                "run `embergrid cluster ca` on the node's machine to get the CA certificate; commands take \
+                 the file from `--ca` or EMBERGRID_CA, and HTTP clients must use `https://`",
             ))
         }
         _ => Ok(()),
@@ -113,10 +123,11 @@ fn bearer_token(headers: &HeaderMap) -> Result<AccessToken> {
     const SCHEME: &str = "bearer ";
     let refuse = |message: &'static str| {
         Error::new(Class::Unauthenticated, message).hint(
-            "send `authorization: Bearer TOKEN`; the command line takes the token from EMBERGRID_TOKEN, or from \
-             the file that EMBERGRID_TOKEN_FILE names",
+            "send `authorization: Bearer TOKEN`; the command line takes the token from EMBERGRID_TOKEN, or \
+             from the file that EMBERGRID_TOKEN_FILE names",
         )
     };
+
     let header = headers.get(AUTHORIZATION).ok_or_else(|| refuse("this cluster requires an access token"))?;
     let token = header.to_str().ok().and_then(|text| {
         let (scheme, token) = text.split_at_checked(SCHEME.len())?;

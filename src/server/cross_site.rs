@@ -27,19 +27,23 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> boo
         return Err(denied(format!("this node does not accept the host name `{}`", foreign.escape_debug()))
             .hint("use its IP address, or add the name to `server.hosts`"));
     }
+
     let is_own_site = |site: &HeaderValue| OWN_SITES.contains(&site.as_bytes());
     let is_own_origin = |origin: &HeaderValue| is_same(origin, called.first());
     // A reverse proxy may use a different host name than the page does, so `sec-fetch-site` takes precedence
     // over `origin`.
-    let is_foreign = match headers.contains_key(FETCH_SITE) {
-        true => !headers.get_all(FETCH_SITE).iter().all(is_own_site),
-        false => !headers.get_all(ORIGIN).iter().all(is_own_origin),
+    let is_foreign = if headers.contains_key(FETCH_SITE) {
+        !headers.get_all(FETCH_SITE).iter().all(is_own_site)
+    } else {
+        !headers.get_all(ORIGIN).iter().all(is_own_origin)
     };
-    // The console's page holds no data, and cannot be framed.
+    // A link on another site may open the console's page, which holds no data and cannot be framed.
     if is_foreign && !console::is_page(uri.path()) {
         return Err(denied("a web page of another origin may not call this node".to_owned())
             .hint("call it from the page's own server instead"));
     }
+
+    // A page can send a form or plain text without a preflight, but not the content type of gRPC.
     if is_call(uri.path()) && !is_grpc(headers) {
         return Err(Error::invalid("a gRPC call must have the content type `application/grpc`")
             .hint("with JSON, rows are at /v1/maps/{map}/rows/{key}"));
@@ -64,12 +68,13 @@ fn called(uri: &Uri, headers: &HeaderMap) -> Result<Vec<Authority>> {
 fn is_same(origin: &HeaderValue, called: Option<&Authority>) -> bool {
     // `null` is the origin of pages that hide theirs.
     let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return false };
-    let default = if origin.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
+    let (Some(scheme), Some(page), Some(called)) = (origin.scheme(), origin.authority(), called) else {
+        return false;
+    };
+
+    let default = if *scheme == Scheme::HTTPS { 443 } else { 80 };
     let port = |authority: &Authority| authority.port_u16().unwrap_or(default);
-    origin.scheme().is_some()
-        && origin.authority().zip(called).is_some_and(|(origin, called)| {
-            origin.host().eq_ignore_ascii_case(called.host()) && port(origin) == port(called)
-        })
+    page.host().eq_ignore_ascii_case(called.host()) && port(page) == port(called)
 }
 
 /// Whether the path is that of a gRPC call: `/package.Service/Method`.

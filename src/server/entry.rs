@@ -1,5 +1,10 @@
 //! Middleware in front of every route, gRPC and HTTP alike.
 //!
+//! It bounds a request before any handler decodes it. It refuses cross-site requests and those beyond the
+//! connection limit, charges the call, its body and its response to the memory budget, and polls the handler
+//! through a gate that shares the thread's time among clients. A panic in a handler becomes an error
+//! response.
+//!
 //! It wraps the router instead of being a layer inside it, because axum clones a route with all its layers,
 //! once for each layer and request.
 
@@ -108,6 +113,7 @@ impl Admission {
         let version = request.version();
         let mut active = request.extensions().get::<Connection>().map(Connection::begin);
         let memory = Arc::new(self.budget.reservation(MemoryOwner::Requests, Tenant::ANONYMOUS));
+
         let answered = match self.check(&request, active.as_mut()) {
             Ok(()) => self.answer(request, &memory).await,
             Err(error) => Err(error),
@@ -116,20 +122,24 @@ impl Admission {
         response.map(|body| ResponseBody::new(body, version, active, self.budget.clone(), memory.tenant()))
     }
 
+    /// Refuses a cross-site request, one on a connection beyond the limit, and one that there is no memory
+    /// for.
     fn check(&self, request: &Request, active: Option<&mut ActiveRequest>) -> Result<()> {
-        // With TLS, a browser has verified the host against the certificate. Without TLS, a browser never
-        // uses HTTP/2.
+        // The host name is checked against DNS rebinding, which needs a browser. With TLS, a browser has
+        // verified the host against the certificate. Without TLS, a browser never uses HTTP/2.
         let is_encrypted =
             request.extensions().get::<Connection>().is_some_and(|connection| connection.is_encrypted);
         let is_own =
             |host: &str| is_encrypted || request.version() == Version::HTTP_2 || self.hosts.contain(host);
         cross_site::check(request.uri(), request.headers(), is_own)?;
+
         let is_health_check = || HEALTH.iter().any(|prefix| request.uri().path().starts_with(prefix));
         let Some(active) = active else { return Ok(()) };
         if !active.is_within_limit && !is_health_check() {
             return Err(Error::overloaded("the node has reached its connection limit")
                 .hint("close unused connections; the limit is `server.connections`"));
         }
+
         active.reserve(&self.budget, || {
             self.authenticator
                 .as_ref()
@@ -150,6 +160,7 @@ impl Admission {
                 self.messages.guard(request.map(|body| receiving.pass_on(body)), share)
             }
         };
+
         let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
         tokio::select! {
             answered = answering => answered.map(|Ok(response)| response).map_err(|_| fault()),

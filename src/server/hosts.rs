@@ -1,4 +1,8 @@
-//! The host names that a node accepts.
+//! The host names that a node accepts, as a defence against DNS rebinding.
+//!
+//! A web page can make its own host name resolve to the node, and so reach it through the visitor's browser.
+//! Such a request still carries the attacker's name, so the node answers only to names that no stranger can
+//! own.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -34,14 +38,16 @@ impl Hosts {
     /// name.
     pub(super) fn contain(&self, host: &str) -> bool {
         let Some(grid) = &self.grid else { return true };
-        is_address(host)
+        if is_address(host)
             || self.listed.iter().any(|listed| is_named(host, listed))
             || (!self.is_on_loopback && is_private(host))
-            || {
-                let catalog = grid.catalog();
-                let mut advertised = catalog.members().filter_map(|member| member.node.address.parse().ok());
-                advertised.any(|address: Authority| is_named(host, address.host()))
-            }
+        {
+            return true;
+        }
+
+        let catalog = grid.catalog();
+        let mut advertised = catalog.members().filter_map(|member| member.node.address.parse().ok());
+        advertised.any(|address: Authority| is_named(host, address.host()))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Idempotency keys, which are headers in HTTP and in gRPC.
+//! Reads the idempotency key of a request: the client's name for a write, under which a retry gets the first
+//! answer instead of writing again. It comes in the same headers in HTTP and in gRPC.
 
 use axum::http::{HeaderMap, HeaderValue};
 use embergrid_service::{Caller, IdempotencyKey};

@@ -1,4 +1,7 @@
-//! Decompression of requests. The result counts against the budget while it grows.
+//! Decompresses HTTP bodies and gRPC messages.
+//!
+//! A short request can inflate a thousandfold. So the result is limited in size, and is charged to the
+//! request's reservation (`share`) in the node's memory budget while it grows.
 
 use std::{io::Read, sync::Arc};
 
@@ -20,6 +23,7 @@ pub(super) async fn inflate(
     max_bytes: usize,
     share: Arc<Reservation>,
 ) -> Result<Vec<u8>> {
+    // `offload` decides by this worst-case size whether the work moves to another thread.
     let bytes = compressed.len().saturating_mul(MAX_RATIO);
     match encoding {
         b"gzip" => {

@@ -158,8 +158,11 @@ impl Server {
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
         let shutdown = CancellationToken::new();
         let lanes = Lanes::start(&grid)?;
+
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         let mut renewal = JoinSet::from_iter([renewing]);
+
+        // Each serving thread runs its own transport, and gets its connections through a channel.
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
         let grpc = grpc::routes(service.clone())?;
         let mut serving = JoinSet::new();
@@ -182,6 +185,8 @@ impl Server {
                 .spawn_on(transport(limits).serve_with_incoming_shutdown(entry, accepted, stopped), runtime);
             threads.push(sender);
         }
+
+        // Accept connections until the server is stopped, or one of its tasks ends.
         let connections = Connections::new(limits.connections);
         let failed = |error: &dyn std::error::Error| Error::internal(format!("the server failed: {error}"));
         let ended = tokio::select! {
@@ -200,6 +205,7 @@ impl Server {
                 Ok(())
             }
         };
+
         connections.close_all();
         background.stop().await;
         ended

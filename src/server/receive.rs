@@ -1,4 +1,9 @@
 //! Protection against slow requests: bodies must arrive at a minimum rate, and share one memory budget.
+//!
+//! The body is wrapped in a stream that keeps an allowance of waiting time. Waiting uses it up, and each byte
+//! that arrives earns some back. Beyond the first few, the bytes are also charged to the request's
+//! reservation (`share`). If either fails, the error goes through a channel to the middleware, which aborts
+//! the handler and answers the client.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -57,6 +62,7 @@ impl State {
             Err(_) => Error::deadline("the rest of the request did not arrive in time")
                 .hint(format!("send at least {MIN_BYTES_PER_S} bytes per second")),
         };
+
         if self.receiving.refuse.send(error).is_ok() {
             // The request is being aborted, which drops this future.
             pending::<()>().await;
@@ -65,10 +71,12 @@ impl State {
         None
     }
 
+    /// Accounts for a chunk of `bytes`, for which it has waited since `since_us`.
     fn count(&mut self, bytes: usize, since_us: u64) -> Result<()> {
         let paused_us = self.receiving.clock.mono_us().saturating_sub(since_us);
         let earned_us = bytes as u64 * 1_000_000 / MIN_BYTES_PER_S;
         self.left_us = (self.left_us.saturating_sub(paused_us) + earned_us).min(PAUSE_US);
+
         let before = self.bytes.max(FREE_BYTES);
         self.bytes += bytes;
         self.receiving.share.take(self.bytes.max(FREE_BYTES) - before)

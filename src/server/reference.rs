@@ -1,4 +1,5 @@
-//! Generates the reference pages for routes, error classes, metrics and limits.
+//! Tests that generate the reference pages for routes, error classes, metrics and limits from the code, and
+//! fail if the files in `docs/reference` differ.
 
 use std::fmt::Write as _;
 
@@ -41,6 +42,7 @@ fn reference_of_http() {
         let needs = route.grant().map(|grant| format!("`{grant}`")).unwrap_or_default();
         writeln!(page, "| {} | `{}` | {needs} | {} |", route.method, route.path, route.says).unwrap();
     }
+
     page.push_str(include_str!("http/guide.md"));
     for class in Outcome::ALL.into_iter().filter_map(refused) {
         let error = Error::new(class, "");
@@ -48,6 +50,7 @@ fn reference_of_http() {
         let status = Refusal(error).into_response().status();
         writeln!(page, "| `{}` | {} | {code:?} |", class.name(), status.as_u16()).unwrap();
     }
+
     page.push_str("\n[metrics]: metrics.md\n[resources]: resources.md\n");
     expect_file!["../docs/reference/http.md"].assert_eq(&page);
 }
@@ -130,7 +133,8 @@ fn limits() -> Vec<(&'static str, usize)> {
         ),
         ("bytes of those, over all bindings of a map", embergrid_catalog::RECENT_REVISION_BYTES),
         (
-            "bytes of all past revisions of a map; beyond, a new one needs `--force`, which forgets the oldest",
+            "bytes of all past revisions of a map; beyond, a new one needs `--force`, which forgets the \
+             oldest",
             embergrid_catalog::MAX_REVISION_LOG_BYTES,
         ),
         ("steps of a rollout", embergrid_api::resource::rollout::MAX_STEPS),

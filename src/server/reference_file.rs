@@ -1,4 +1,7 @@
-//! The file of reference rows in a deploy, from which the node computes the model's drift reference.
+//! The file of reference rows that may be uploaded with a model.
+//!
+//! These rows are a sample of the data that the model expects. From them, the node computes the distributions
+//! against which it measures the drift of live rows.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 

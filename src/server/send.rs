@@ -1,5 +1,10 @@
-//! Protection against clients that do not read: the body of every response counts against the budget until it
-//! is sent.
+//! Protection against clients that do not read: the body of every response counts against the node's memory
+//! budget until it is sent.
+//!
+//! [`ResponseBody`] attaches a reservation to the chunks that it hands to the transport, which is released
+//! when the transport drops them. If unsent chunks take too much memory, the budget *evicts* clients by
+//! closing their connections. A streamed body is also polled through a [`Gate`], which shares the thread's
+//! time among clients.
 
 use std::{
     pin::Pin,
@@ -65,12 +70,15 @@ impl ResponseBody {
         tenant: Tenant,
     ) -> Self {
         let uncharged = if version == Version::HTTP_2 { STREAM_BYTES } else { 0 };
-        let gate = active.as_ref().filter(|_| body.size_hint().exact().is_none()).map(ActiveRequest::gate);
+        let gate = match &active {
+            Some(active) if body.size_hint().exact().is_none() => Some(active.gate()),
+            _ => None,
+        };
         ResponseBody { body, active, gate, has_begun: false, budget, tenant, uncharged, pause: None }
     }
 
-    /// Waits before a stream encodes its next chunk. Otherwise all streams that are ready would encode theirs
-    /// before the first evicted connection has freed any.
+    /// Waits for evictions before a stream encodes its next chunk. Otherwise all streams that are ready would
+    /// encode theirs before the first evicted connection has freed any memory.
     fn poll_evictions(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.pause.is_none() && self.budget.is_evicting() && self.body.size_hint().exact().is_none() {
             self.pause = Some(Box::pin(await_evictions(self.budget.clone())));
@@ -91,11 +99,14 @@ impl ResponseBody {
         }
     }
 
+    /// Counts a chunk as unsent until the transport drops it.
     fn charge(&mut self, bytes: Bytes) -> Bytes {
         self.uncharged += bytes.len();
-        let Some(active) = self.active.as_ref().filter(|_| self.uncharged > SHORT_BYTES) else {
+        let Some(active) = &self.active else { return bytes };
+        if self.uncharged <= SHORT_BYTES {
             return bytes;
-        };
+        }
+
         let charged = std::mem::take(&mut self.uncharged);
         let (_unsent, of_connection) = active.count_unsent(charged);
         let _memory = (of_connection > FREE_BYTES)
@@ -131,7 +142,10 @@ impl HttpBody for ResponseBody {
 
 /// Waits until evicted clients have freed their memory, or for about a second.
 async fn await_evictions(budget: Arc<Budget>) {
-    for _ in (0..500).take_while(|_| budget.is_evicting()) {
+    for _ in 0..500 {
+        if !budget.is_evicting() {
+            break;
+        }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

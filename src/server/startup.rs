@@ -1,4 +1,8 @@
-//! The client port before the node has joined its cluster: health checks and the files of the console only.
+//! The client port before the node has joined its cluster.
+//!
+//! Joining can take long, for example while the other nodes are down. Meanwhile a temporary server answers
+//! health checks and serves the files of the console. It refuses all other requests, and says what the node
+//! is waiting for.
 
 use std::future::Future;
 
@@ -23,7 +27,8 @@ use super::{
 };
 
 const REASON: &str = "the node has not joined its cluster yet";
-const HINT: &str = "start the other nodes, and check their seeds and peer ports; if most are gone for good, see `embergrid cluster force-new --help`";
+const HINT: &str = "start the other nodes, and check their seeds and peer ports; if most are gone for good, \
+                    see `embergrid cluster force-new --help`";
 
 /// A sentence about what the start is waiting for.
 type Waiting = watch::Receiver<String>;
@@ -55,6 +60,7 @@ impl Server {
             let stopped = shutdown.clone().cancelled_owned();
             let serving =
                 tokio::spawn(transport.serve_with_incoming_shutdown(entry(waiting), accepted, stopped));
+
             shutdown.run_until_cancelled(accept(&self.listener, &connections, vec![sender])).await;
             // Clients reconnect, and then reach the started node.
             if tokio::time::timeout(SHUTDOWN_GRACE, serving).await.is_err() {
@@ -73,7 +79,7 @@ fn entry(waiting: Waiting) -> Entry {
         .fallback(refuse)
         .with_state(waiting)
         .merge(console::routes());
-    // No body is read.
+    // The budget for requests can be zero, because none of these routes reads a body.
     Entry::new(Hosts::any(), Budget::new(None, 0), Default::default(), None, routes)
 }
 

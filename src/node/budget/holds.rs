@@ -1,4 +1,9 @@
 //! Client eviction: memory that waits for a client is taken back by closing its connection.
+//!
+//! A *hold* is a reservation that only its client can release: a request that is still arriving, or an answer
+//! that the client has not read. The budget evicts holds in two cases: they have stalled while others were
+//! refused the memory ([`Holds::sweep`]), or unread answers have far outgrown their share ([`Holds::shed`]).
+//! Both return the callbacks that close the connections, for the caller to run outside of the budget's lock.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,7 +11,7 @@ use embergrid_catalog::supervisor::MemoryOwner;
 
 use super::Tenant;
 
-/// A client that has held the same memory for more sweeps, a second apart, counts as stalled.
+/// A client that holds the same memory for more than this many sweeps, a second apart, counts as stalled.
 pub(super) const STALL_SWEEPS: u64 = 30;
 
 /// Closes the connection of a client.
@@ -19,6 +24,7 @@ pub(super) struct Holds {
     by_id: BTreeMap<u64, Hold>,
     last_id: u64,
     sweeps: u64,
+    /// The bytes of all unread answers.
     unsent: usize,
 }
 
@@ -31,14 +37,17 @@ struct Hold {
 }
 
 impl Hold {
-    /// An unread answer may also keep the pages of its query.
+    /// Whether this hold keeps memory of this owner and tenant from being freed. An unread answer may also
+    /// keep the pages of its query.
     fn keeps(&self, owner: MemoryOwner, tenant: Tenant) -> bool {
-        self.tenant == tenant
-            && if self.unsent > 0 {
-                matches!(owner, MemoryOwner::Answers | MemoryOwner::Queries)
-            } else {
-                owner == MemoryOwner::Requests
-            }
+        if self.tenant != tenant {
+            return false;
+        }
+        if self.unsent > 0 {
+            matches!(owner, MemoryOwner::Answers | MemoryOwner::Queries)
+        } else {
+            owner == MemoryOwner::Requests
+        }
     }
 }
 
@@ -74,6 +83,7 @@ impl Holds {
         if self.unsent <= threshold {
             return Vec::new();
         }
+
         let mut tenants = BTreeMap::<Tenant, usize>::new();
         let mut longest = 0;
         for hold in self.by_id.values() {
@@ -83,6 +93,7 @@ impl Holds {
         if self.unsent - longest <= threshold {
             return Vec::new();
         }
+
         let largest = tenants.into_iter().max_by_key(|(_, bytes)| *bytes).map(|(tenant, _)| tenant);
         let theirs = self.by_id.iter().filter(|(_, hold)| Some(hold.tenant) == largest && hold.unsent > 0);
         let ids: Vec<u64> = theirs.map(|(id, _)| *id).collect();

@@ -1,4 +1,9 @@
-//! The accounts of the budget, and its admission rule.
+//! The accounts of the memory budget, and its admission rule.
+//!
+//! There is one account for each *owner*, a kind of use such as requests or queries. It records the bytes
+//! that each *tenant*, usually a user, holds. An owner's capacity is half of what the other owners leave free
+//! of the node's limit, but within the floor and the ceiling of its [`Share`]. [`Ledger::admits`] decides
+//! whether a reservation may grow. The ledger only counts: `Budget` keeps it under its lock.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +20,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Ledger {
     limit: usize,
-    /// The part of the rows that caches can evict.
+    /// The bytes of the rows that caches can evict.
     pub(super) evictable: usize,
     accounts: [Account; MemoryOwner::ALL.len()],
 }
@@ -24,7 +29,7 @@ pub(super) struct Ledger {
 struct Account {
     share: Share,
     held: usize,
-    /// No value is zero.
+    /// The bytes that each tenant holds. A tenant that holds nothing has no entry.
     tenants: BTreeMap<Tenant, usize>,
     /// A request has been told to retry since the last sweep.
     is_contended: bool,
@@ -84,10 +89,13 @@ impl Ledger {
             MemoryOwner::Processors,
         ];
         let freed = OF_CALLS.into_iter().filter(|other| *other != owner).map(|other| self.held(other)).sum();
+        // The memory of an owner such as the models outlives the calls, so it stays taken.
         let kept = if OF_CALLS.contains(&owner) { 0 } else { self.held(owner) };
         self.capacity_without(owner, freed).min(self.share(owner).per_tenant).saturating_sub(kept)
     }
 
+    /// Decides which new idempotency keys the partitions accept. The fuller the account, the stricter the
+    /// rule.
     pub(super) fn key_limit(&self) -> KeyLimit {
         let Account { share, held, tenants, .. } = &self.accounts[MemoryOwner::IdempotencyKeys as usize];
         let admission = match self.capacity(MemoryOwner::IdempotencyKeys) {
@@ -96,6 +104,9 @@ impl Ledger {
             capacity if *held >= capacity / 4 * 3 => KeyAdmission::Numbered,
             _ => return KeyLimit::default(),
         };
+
+        // If the other users together hold less than the spare part of the share, only the largest is
+        // limited.
         let largest =
             tenants.iter().max_by_key(|(_, bytes)| **bytes).filter(|(_, bytes)| held - *bytes < share.spare);
         KeyLimit { admission, only: largest.map(|(tenant, _)| KeyUser(tenant.0 as u16)) }
@@ -106,6 +117,9 @@ impl Ledger {
         let Account { share, held, tenants, .. } = &self.accounts[owner as usize];
         let own = tenants.get(&tenant).unwrap_or(&0).saturating_add(bytes);
         let total = held.saturating_add(bytes);
+
+        // Even if one tenant has filled the capacity, the others together still get the spare part of the
+        // share.
         let fits_beside =
             |(other, theirs): (&Tenant, &usize)| *other != tenant && total - theirs <= share.spare;
         own <= share.per_tenant && (total <= self.capacity(owner) || tenants.iter().any(fits_beside))
@@ -121,6 +135,7 @@ impl Ledger {
             ..1_048_576 => format!("{} KiB", bytes.div_ceil(1_024)),
             _ => format!("{:.1} MiB", bytes as f64 / 1_048_576.0),
         };
+
         let most = self.attainable(owner);
         if bytes > most {
             let most = size(most);
@@ -129,6 +144,7 @@ impl Ledger {
             ))
             .hint(remedy(owner));
         }
+
         self.accounts[owner as usize].is_contended = true;
         let [bytes, held, capacity] = [bytes, self.held(owner), self.capacity(owner)].map(size);
         Error::overloaded(format!(
@@ -141,7 +157,8 @@ impl Ledger {
     pub(super) fn resize(&mut self, owner: MemoryOwner, tenant: Tenant, before: usize, after: usize) {
         let Account { held, tenants, .. } = &mut self.accounts[owner as usize];
         let own = tenants.entry(tenant).or_default();
-        (*held, *own) = (*held - before + after, *own - before + after);
+        *held = *held - before + after;
+        *own = *own - before + after;
         if *own == 0 {
             tenants.remove(&tenant);
         }

@@ -1,9 +1,13 @@
-//! The memory budget of a node, by owner and tenant. Nothing is allocated here, and nothing waits.
+//! The memory budget of a node, which keeps clients from driving it out of memory.
 //!
-//! Code that allocates for a client first grows a [`Reservation`], which fails if the [`MemoryOwner`] has used up
-//! its share (`shares.rs`). Rows, queued events, definitions and loaded models count themselves, and
+//! Memory is counted by *owner*, a kind of use such as requests or queries ([`MemoryOwner`]), and within an
+//! owner by [`Tenant`], usually a user. The budget only counts: it allocates none of that memory, and never
+//! waits for it.
+//!
+//! Code that allocates for a client first grows a [`Reservation`], which fails if the owner has used up its
+//! share (`shares.rs`). Rows, queued events, definitions and loaded models count themselves, and
 //! [report](Budget::report) their size. An encoded answer cannot be refused, because its write has taken
-//! effect: if those exceed their share, the clients that do not read them are disconnected (`holds.rs`).
+//! effect. If answers exceed their share, the clients that do not read them are disconnected (`holds.rs`).
 
 mod holds;
 mod ledger;
@@ -61,7 +65,8 @@ pub struct Budget(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    /// The holds that were evicted, and are not dropped yet. A drop may be counted before its eviction.
+    /// The number of holds (reservations that wait for a client) that were evicted, and are not dropped yet.
+    /// It is signed because a drop may be counted before its eviction.
     evicted: AtomicIsize,
 }
 
@@ -104,6 +109,7 @@ impl Budget {
         if self.held(owner) <= self.ceiling(owner) {
             return Ok(reservation);
         }
+
         drop(reservation);
         Err(self.0.state.lock().ledger.refuse(owner, bytes))
     }
@@ -113,6 +119,7 @@ impl Budget {
     pub fn hold_answer(&self, tenant: Tenant, bytes: usize, disconnect: Disconnect) -> Reservation {
         let mut reservation = self.reservation(MemoryOwner::Answers, tenant);
         reservation.set(bytes);
+
         let evicted = {
             let State { ledger, holds } = &mut *self.0.state.lock();
             reservation.hold = Some(holds.insert(tenant, bytes, disconnect));
@@ -177,13 +184,17 @@ impl Budget {
     }
 
     fn evict(&self, clients: &[Disconnect]) {
-        if !clients.is_empty() {
-            self.0.evicted.fetch_add(clients.len().cast_signed(), Relaxed);
-            let largest = self.0.state.lock().ledger.by_owner().describe_largest();
-            tracing::warn!(
-                "the node needs memory, and disconnects clients that do not read their answers; {largest}"
-            );
-            clients.iter().for_each(|disconnect| disconnect());
+        if clients.is_empty() {
+            return;
+        }
+
+        self.0.evicted.fetch_add(clients.len().cast_signed(), Relaxed);
+        let largest = self.0.state.lock().ledger.by_owner().describe_largest();
+        tracing::warn!(
+            "the node needs memory, and disconnects clients that do not read their answers; {largest}"
+        );
+        for disconnect in clients {
+            disconnect();
         }
     }
 }

@@ -1,4 +1,9 @@
-//! RAII reservations in the budget.
+//! RAII reservations in the node's memory budget.
+//!
+//! Code that allocates for a client grows a [`Reservation`] first, and drops it with the memory. The bytes
+//! are charged to an owner (a kind of use, such as requests) and a tenant (usually a user) in the budget's
+//! ledger. The ledger is behind a lock, so a reservation charges a little more than it needs, and grows
+//! without locking while that lasts.
 
 use std::sync::{
     OnceLock,
@@ -90,9 +95,12 @@ impl Reservation {
         let tenant = self.tenant();
         let ledger = &mut self.budget.0.state.lock().ledger;
         let before = self.charged.load(Relaxed);
+
+        // Take an eighth more in advance if there is space for it, and otherwise only what is needed.
         let sizes = [before + (before / 8).min(MAX_AHEAD_BYTES), before].map(|size| size.max(needed));
         let after = sizes.into_iter().find(|size| ledger.admits(self.owner, tenant, size - before));
         let after = after.ok_or_else(|| ledger.refuse(self.owner, needed))?;
+
         ledger.resize(self.owner, tenant, before, after);
         self.charged.store(after, Relaxed);
         Ok(())
@@ -119,6 +127,8 @@ impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
         self.clear();
+
+        // A hold that is no longer registered was evicted, and the budget has been waiting for this drop.
         if let Some(hold) = self.hold
             && self.budget.0.state.lock().holds.remove(hold).is_none()
         {

@@ -1,4 +1,7 @@
-//! The table of shares: how much of the memory limit each owner may take.
+//! The table of shares: how much of the node's memory limit each owner may take.
+//!
+//! An owner is a kind of use, such as requests or queries. Within its share, memory is counted by tenant,
+//! usually a user, so that one tenant cannot lock the others out. The budget's ledger enforces these bounds.
 
 use embergrid_catalog::supervisor::MemoryOwner;
 
@@ -20,6 +23,8 @@ pub(super) struct Share {
 }
 
 impl Share {
+    /// The share of `owner` on a node with a memory limit of `limit` bytes. `receive_bytes` caps the
+    /// requests.
     pub(super) fn of(owner: MemoryOwner, limit: usize, receive_bytes: usize) -> Self {
         let part = |divisor: usize| (limit / divisor).max(MIN_BYTES);
         let fixed = |bytes| Share::between(bytes, bytes);
@@ -56,16 +61,19 @@ pub(super) fn remedy(owner: MemoryOwner) -> &'static str {
         }
         MemoryOwner::Answers => "read the answers to earlier requests, or raise `node.memory_limit`",
         MemoryOwner::Queries => {
-            "narrow the query with WHERE, give ORDER BY a LIMIT, read or cancel earlier results, or raise `node.memory_limit`"
+            "narrow the query with WHERE, give ORDER BY a LIMIT, read or cancel earlier results, or raise \
+             `node.memory_limit`"
         }
         MemoryOwner::Models => {
             "remove versions of models (`embergrid model remove`), or raise `node.memory_limit`"
         }
         MemoryOwner::Modules => {
-            "deploy less code, remove versions of processors (`embergrid processor remove`), or raise `node.memory_limit`"
+            "deploy less code, remove versions of processors (`embergrid processor remove`), or raise \
+             `node.memory_limit`"
         }
         MemoryOwner::Processors => {
-            "allocate less in the processor, pass bytes as binary and not as an array, or raise `node.memory_limit`"
+            "allocate less in the processor, pass bytes as binary and not as an array, or raise \
+             `node.memory_limit`"
         }
         MemoryOwner::Subscriptions => {
             "close subscriptions, shorten their conditions, or raise `node.memory_limit`"

@@ -1,4 +1,7 @@
 //! A timer that any thread can set to an earlier time.
+//!
+//! A node has one alarm for the deadlines of all its workers. Each worker sets its next deadline after it has
+//! handled a batch of messages, and one task waits for the alarm and wakes the workers that are due.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -25,6 +28,7 @@ impl Alarm {
 
     /// Sets a deadline. Unless it is the earliest, this costs one read.
     pub(super) fn set(&self, due_us: u64) {
+        // The plain load comes first, so that the usual call does not write to the shared cache line.
         if due_us < self.due_us.load(SeqCst) && due_us < self.due_us.fetch_min(due_us, SeqCst) {
             self.advanced.notify_one();
         }
@@ -39,6 +43,7 @@ impl Alarm {
                 () = self.advanced.notified() => {}
             }
         }
+
         self.due_us.store(u64::MAX, SeqCst);
     }
 }

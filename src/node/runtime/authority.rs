@@ -1,4 +1,8 @@
-//! The CA for client connections, and this node's certificate from it.
+//! The cluster's certificate authority (CA) for the TLS connections of clients.
+//!
+//! The CA is kept in the catalog, the replicated metadata, so every node can issue its own certificate. It is
+//! rotated in two steps: a new CA is announced first, so that clients can come to trust it, and is activated
+//! later.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -15,6 +19,7 @@ impl Grid {
         if let Some(authority) = in_force() {
             return Ok(authority);
         }
+
         self.add_authority(true).await?;
         in_force().ok_or_else(|| Error::internal("the new CA is missing from the catalog"))
     }
@@ -42,13 +47,20 @@ impl Grid {
         let catalog = self.catalog();
         let node = catalog.member(self.me()).map(|member| &member.node);
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+
         let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned(), machine];
-        names.extend(node.map(|node| node.name.clone()));
-        names.extend(node.and_then(|node| Some(host(&node.address)?.to_owned())));
+        if let Some(node) = node {
+            names.push(node.name.clone());
+            if let Some(advertised) = host(&node.address) {
+                names.push(advertised.to_owned());
+            }
+        }
         names.extend(more.iter().cloned());
+
         names.retain(|name| is_host(name));
         names.sort_unstable();
         names.dedup();
+
         issue(&authority.key, names)
     }
 }

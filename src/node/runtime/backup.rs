@@ -1,5 +1,8 @@
-//! Backup and restore on one node: reads snapshots of the partitions that it leads page by page, and writes
-//! rows back.
+//! One node's part in a backup or a restore.
+//!
+//! A backup reads each partition at its primary. The first call takes a snapshot of the partition, which
+//! stays open here while later calls read it page by page. A restore stores the model files, checks the
+//! metadata in a dry run, and writes the rows back block by block.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -25,8 +28,8 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Records of one table: the rows or the marks of a map, the window states of a map or a section, or
-/// watermarks.
+/// Records of one table. The table holds a map's rows or their source tags, the window states of a map or a
+/// section, or the watermarks of sources.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
     /// The map, or the hidden table.
@@ -84,13 +87,17 @@ impl OpenSnapshots {
                 }
                 Part::Rows { map, mut rows } if map.is_backed_up() => {
                     rows.retain(|row| is_saved(map, row));
-                    open.blocks.extend((!rows.is_empty()).then_some(Block { table: map, rows }));
+                    if !rows.is_empty() {
+                        open.blocks.push(Block { table: map, rows });
+                    }
                 }
                 _ => {}
             }
         }
+
         // A latest map has a higher id than its parent, and the restore of one map needs its rows first.
         cold_sort_by_key(&mut open.blocks, |block| u32::MAX - block.table.0);
+
         let cursor = BackupCursor { snapshot: fastrand::u64(..), page: 0 };
         self.0.lock().insert(cursor.snapshot, open);
         cursor
@@ -100,12 +107,14 @@ impl OpenSnapshots {
         let mut all = self.0.lock();
         let open = all.get_mut(&cursor.snapshot)?;
         open.read_us = now_us;
+
         let next = open
             .blocks
             .get(cursor.page)
             .map(|block| (block.clone(), BackupCursor { page: cursor.page + 1, ..cursor }));
         let ready_series = std::mem::take(&mut open.ready_series);
         let page = BackupPage { is_first: cursor.page == 0, seq: open.seq, ready_series, next };
+
         if page.next.is_none() {
             all.remove(&cursor.snapshot);
         }
@@ -126,15 +135,18 @@ impl Grid {
         if let Some(page) = cursor.and_then(|cursor| backups.read(cursor, self.mono_us())) {
             return Ok(page);
         }
+
         if backups.0.lock().len() >= MAX_OPEN {
             return Err(Error::overloaded("too many backups are in progress").hint("wait for one to finish"));
         }
+
         let reader = shared.read(partition, |reader| reader.begun().map(|()| reader.clone()))?;
         let (sender, snapshot) = oneshot::channel();
         shared.post(partition, Message::Snapshot(partition, sender));
         let gone = || Error::unavailable(format!("partition {partition} has left this node"));
         let snapshot = snapshot.await.ok().flatten().ok_or_else(gone)?;
         reader.check(self.mono_us())?;
+
         backups.read(backups.open(snapshot, self.mono_us()), self.mono_us()).ok_or_else(gone)
     }
 
@@ -155,9 +167,11 @@ impl Grid {
         let mut catalog = Catalog::clone(&self.catalog());
         commands.iter().try_for_each(|command| catalog.apply(command).map(drop))?;
         View::compile(&catalog)?;
-        for version in
-            catalog.model_versions().filter(|it| before.model_version(&it.name, it.version).is_err())
-        {
+
+        let new_versions = catalog
+            .model_versions()
+            .filter(|version| before.model_version(&version.name, version.version).is_err());
+        for version in new_versions {
             let name = format!("{}@{}", version.name, version.version);
             if !skipped.contains(&name) {
                 let loaded = models::load(&self.inner.control, &self.inner.options.engine, version).await;
@@ -172,13 +186,15 @@ impl Grid {
         let view = self.view();
         let undefined = || Error::invalid("the backup has rows of a map that it does not define");
         let owner = if table == MapId::WATERMARKS {
-            // A batch needs a map, though watermarks belong to none: that of the first one's source serves.
+            // Submitted work must name a map, but watermarks belong to none. Use the map into which the
+            // source of the first watermark writes.
             let split = rows.first().and_then(Watermark::split).and_then(|split| view.splits.get(&split));
             split.ok_or_else(undefined)?.map
         } else {
             table.owner()
         };
         let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
+
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
         } else if table == owner || table == owner.marks() {
@@ -192,6 +208,7 @@ impl Grid {
             let id = map.plans().map(|(id, _)| id).find(|id| id.window_states() == table);
             JobWork::RestoreWindowStates(id.ok_or_else(undefined)?, rows)
         };
+
         self.inner.shared.submit_work(partition, map, work).await.map(drop)
     }
 }

@@ -1,4 +1,8 @@
-//! Distributes and deletes small blobs: reference data, and the modules of processors.
+//! Distributes and deletes small blobs: the reference data of drift reports, and the modules of entry
+//! processors.
+//!
+//! The catalog names a blob only by its digest and size. The node that receives the content stores it, and
+//! asks every other live node to fetch a copy before the catalog is changed.
 
 use std::time::Duration;
 
@@ -24,13 +28,14 @@ impl Call for Store {
 }
 
 impl Grid {
-    /// Stores a blob on every node that is up, so that the catalog never names one that dies with this node.
-    /// One that the catalog does not come to name is deleted at the next start.
+    /// Stores a blob on every node that is up, so that it survives the loss of this node. A blob that is
+    /// never added to the catalog is deleted at the next start.
     pub(super) async fn store_blob(&self, content: Bytes) -> Result<Blob> {
         let store = Store(Blob {
             bytes: content.len() as u64,
             digest: self.inner.control.blobs().put(content).await?,
         });
+
         let stored =
             try_join_all(self.others().into_iter().map(|node| self.call_node(node, &store, STORE_TIMEOUT)));
         stored.await.map_err(|error| error.within("the file was not stored on every node"))?;

@@ -1,4 +1,7 @@
-//! Calls to other nodes that fail as soon as the cluster marks the callee as down.
+//! Remote calls to one node or to all members, which fail as soon as the cluster marks the callee as down.
+//!
+//! A call to a paused or unreachable node would otherwise wait for its whole timeout. So each call races
+//! against a watch of the catalog, where the failure detector records which nodes are up.
 
 use std::{sync::Arc, time::Duration};
 
@@ -54,6 +57,7 @@ impl Grid {
             self.catalog().members().map(|member| member.node.clone()).partition(|node| node.id == self.me());
         let calls: Vec<_> = peers.iter().map(|node| self.call_node(node.id, call, within)).collect();
         let (own, answers) = join(local, join_all(calls)).await;
+
         me.into_iter().zip([own]).chain(peers.into_iter().zip(answers)).collect()
     }
 
@@ -67,6 +71,7 @@ impl Grid {
     ) -> (Vec<(Node, C::Answer)>, Vec<String>) {
         let answers = self.call_members(call, within, local).await;
         let health = self.health();
+
         let mut parts = Vec::new();
         let mut warnings = Vec::new();
         for (node, answer) in answers {
@@ -109,6 +114,7 @@ async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
 async fn cut_off(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId, me: NodeId) {
     let is_cut =
         |catalog: &Arc<Catalog>| catalog.member(node).is_some_and(|member| member.cut_from.contains(&me));
+    // Wait for a transition. If the node is already cut off, the call goes through a relay and may succeed.
     if catalog.wait_for(|catalog| !is_cut(catalog)).await.is_err() || catalog.wait_for(is_cut).await.is_err()
     {
         // The control group has shut down, so no change will come.

@@ -1,4 +1,5 @@
-//! The one place that reads the clock.
+//! The one place that reads the machine's clocks. The state machines get the time as an argument instead,
+//! which lets the simulator control it.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ impl Clock {
         Clock { origin_us: boottime_us() }
     }
 
-    /// A clock whose durations count from the last beat, so that deadlines at multiples of
-    /// [`embergrid_net::BEAT`] fall on one.
+    /// A clock whose durations count from the last beat, the common tick of the periodic timers. Deadlines at
+    /// multiples of [`embergrid_net::BEAT`] then coincide with a beat.
     pub(super) fn start_on_beat() -> Self {
         Clock { origin_us: boottime_us().saturating_sub(embergrid_net::since_beat().as_micros() as u64) }
     }

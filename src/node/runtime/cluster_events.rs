@@ -1,4 +1,7 @@
 //! PURE: derives the cluster events that a node logs from changes of the catalog.
+//!
+//! The supervision task compares each catalog with the previous one, and logs what an operator should know:
+//! nodes that join, fail or return, and partitions that fail over or may have lost writes.
 
 use std::fmt;
 
@@ -76,7 +79,8 @@ impl fmt::Display for ClusterEvent<'_> {
             ),
             ClusterEvent::LinkFault(node, peers) => write!(
                 f,
-                "{} ({}) cannot reach {peers}: the other nodes take over until the network between them works again",
+                "{} ({}) cannot reach {peers}: the other nodes take over until the network between them \
+                 works again",
                 node.name, node.id
             ),
             ClusterEvent::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
@@ -85,7 +89,8 @@ impl fmt::Display for ClusterEvent<'_> {
             }
             ClusterEvent::Recovered(partitions) => write!(
                 f,
-                "{partitions} partitions resume from the newest copy on disk: their last writes may be missing"
+                "{partitions} partitions resume from the newest copy on disk: their last writes may be \
+                 missing"
             ),
             ClusterEvent::Waived(partitions) => write!(
                 f,
@@ -94,7 +99,8 @@ impl fmt::Display for ClusterEvent<'_> {
             ),
             ClusterEvent::Diverged(partitions) => write!(
                 f,
-                "a node has returned with acknowledged writes that {partitions} partitions lack. It keeps its copies until `embergrid cluster resolve` decides"
+                "a node has returned with acknowledged writes that {partitions} partitions lack. It keeps \
+                 its copies until `embergrid cluster resolve` decides"
             ),
             ClusterEvent::Lost(partitions) => write!(
                 f,
@@ -111,13 +117,15 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
     if !before.is_founded() {
         return Vec::new();
     }
+
     let mut events = Vec::new();
     for member in after.members() {
         let was_up = before.member(member.node.id).map(|before| before.is_up());
         let had_disk_fault = before.member(member.node.id).is_some_and(|before| before.has_disk_fault);
         let had_link_fault = before.member(member.node.id).is_some_and(Member::has_link_fault);
         let is_awaited = |catalog: &Catalog| catalog.is_restarting(member.node.id);
-        events.extend(match (was_up, member.is_up()) {
+
+        let event = match (was_up, member.is_up()) {
             (None, _) => Some(ClusterEvent::Joined(&member.node)),
             (Some(true), false) if after.has_left(member) => Some(ClusterEvent::Left(&member.node)),
             (Some(true), false) if is_awaited(after) => Some(ClusterEvent::Restarts(&member.node)),
@@ -134,26 +142,43 @@ pub(super) fn cluster_events<'a>(me: NodeId, before: &Catalog, after: &'a Catalo
                 Some(ClusterEvent::Up(&member.node))
             }
             (Some(_), _) => None,
-        });
+        };
+        if let Some(event) = event {
+            events.push(event);
+        }
+
         if member.has_link_fault() && !had_link_fault {
             events.push(ClusterEvent::LinkFault(&member.node, after.names(&member.cut_from)));
         }
     }
-    let begun = |is: &dyn Fn(&Configuration) -> bool| {
+
+    // Counts the partitions for which a condition has become true.
+    let count_new = |holds: &dyn Fn(&Configuration) -> bool| {
         let pairs = before.configurations().iter().zip(after.configurations());
-        pairs.filter(|(before, after)| !is(before) && is(after)).count()
+        pairs.filter(|(before, after)| !holds(before) && holds(after)).count()
     };
     // Planned handovers are not logged.
-    let took = begun(&|held| held.primary_node() == Some(me) && !held.handed_over);
-    let lost = begun(&|held| held.is_lost() && !held.is_recovering);
-    let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());
-    events.extend((recovered > 0).then_some(ClusterEvent::Recovered(recovered)));
-    let waived = begun(&|held| held.has_protected_copy());
-    let diverged = begun(&|held| held.former.iter().any(FormerHolder::has_diverged));
-    events.extend((waived > 0).then_some(ClusterEvent::Waived(waived)));
-    events.extend((diverged > 0).then_some(ClusterEvent::Diverged(diverged)));
-    events.extend((took > 0).then_some(ClusterEvent::Took(took)));
-    events.extend((lost > 0).then_some(ClusterEvent::Lost(lost)));
+    let took = count_new(&|config| config.primary_node() == Some(me) && !config.handed_over);
+    let lost = count_new(&|config| config.is_lost() && !config.is_recovering);
+    let recovered = count_new(&|config| !config.is_lost() && config.start.inherited.is_some());
+    let waived = count_new(&|config| config.has_protected_copy());
+    let diverged = count_new(&|config| config.former.iter().any(FormerHolder::has_diverged));
+
+    if recovered > 0 {
+        events.push(ClusterEvent::Recovered(recovered));
+    }
+    if waived > 0 {
+        events.push(ClusterEvent::Waived(waived));
+    }
+    if diverged > 0 {
+        events.push(ClusterEvent::Diverged(diverged));
+    }
+    if took > 0 {
+        events.push(ClusterEvent::Took(took));
+    }
+    if lost > 0 {
+        events.push(ClusterEvent::Lost(lost));
+    }
     events
 }
 

@@ -46,6 +46,7 @@ struct Owned<O: Owner> {
     batch: Vec<O::Message>,
 }
 
+/// Drains the mailbox when it is dropped, which makes [`Combiner::post_grouped`] cancel-safe.
 struct DrainOnDrop<'a, O: Owner>(&'a Combiner<O>);
 
 impl<O: Owner> Drop for DrainOnDrop<'_, O> {
@@ -79,8 +80,8 @@ impl<O: Owner> Combiner<O> {
         self.deferred.notify_one();
     }
 
-    /// Posts all of `messages` without draining, and leaves the vector empty. The caller has some thread call
-    /// [`Combiner::drain`].
+    /// Posts all of `messages` without draining, and leaves the vector empty. The caller must ensure that
+    /// some thread calls [`Combiner::drain`].
     pub(super) fn enqueue(&self, messages: &mut Vec<O::Message>) {
         self.mailbox.lock().append(messages);
     }
@@ -132,6 +133,7 @@ impl<O: Owner> Combiner<O> {
             let Owned { owner, batch } = &mut *owned;
             while self.take(batch) {
                 owner.handle(batch);
+
                 let now_us = self.clock.mono_us();
                 if now_us >= *until_us.get_or_insert(now_us + TURN_US) {
                     // Unlock first, or the woken task would find the owner locked and sleep until the next
@@ -181,6 +183,7 @@ mod tests {
         let combiner = Arc::new(Combiner::new(sum, Clock::start()));
         let background = combiner.clone();
         let background = tokio::spawn(async move { background.run_deferred().await });
+
         let senders = (0..4).map(|sender| {
             let combiner = combiner.clone();
             std::thread::spawn(move || (0..10_000).for_each(|n| combiner.post(sender * 10_000 + n)))
@@ -188,10 +191,12 @@ mod tests {
         for sender in senders.collect::<Vec<_>>() {
             sender.join().unwrap();
         }
+
         while done.load(std::sync::atomic::Ordering::SeqCst) < 40_000 {
             yield_now().await;
         }
         background.abort();
+
         let seen = &combiner.owner.lock().owner.seen;
         for sender in 0..4 {
             let own: Vec<u32> = seen.iter().copied().filter(|n| n / 10_000 == sender).collect();

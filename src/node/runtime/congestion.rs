@@ -1,4 +1,8 @@
 //! Congestion signals, by which the service throttles bulk writes (protocol rule 12).
+//!
+//! A node is *congested* while the mailbox of a worker or the queue of the score pool is so long that further
+//! writes would only wait. Long queues are good for throughput, but delay other clients. So the thresholds
+//! are higher while the node has a single active client, and lower while it is *shared* by several.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -11,10 +15,10 @@ use super::{grid::Grid, shared::Shared};
 const SOLE_CLIENT_SLACK: u64 = 4;
 /// The time for which a node counts as shared after one client has followed another, in microseconds.
 const SHARED_FOR_US: u64 = 100_000;
-/// The node is congested if a worker's mailbox has more messages than this, or if each thread of the score
-/// pool has more than so many microseconds of work queued. Less would let them run dry before a session has
-/// submitted more.
+/// The node is congested if a worker's mailbox has more messages than this. With a lower threshold, the
+/// worker would run dry before a session has submitted more.
 const CONGESTED_MAILBOX: u64 = 256;
+/// The same threshold for the score pool, in microseconds of queued work per thread.
 const CONGESTED_SCORING_US: u64 = 1_000;
 
 /// A queue in which writes wait.
@@ -42,7 +46,8 @@ impl Congestion {
     }
 
     fn note_client(&self, session: SessionId, now_us: u64) {
-        // Renewed after half of the time, so that threads mostly just read the cache line.
+        // The period is renewed only after half of it has passed, so that threads mostly just read the cache
+        // line. The default id stands for a client without a session.
         if self.shared_until_us.load(Relaxed) < now_us + SHARED_FOR_US / 2
             && (session == SessionId::default() || self.last_session.swap(session.0, Relaxed) != session.0)
         {

@@ -1,4 +1,8 @@
 //! A client's connection to the workers of a node.
+//!
+//! A server submits a client's operations here in batches. Each batch is split by worker, since a worker owns
+//! a fixed set of partitions. Normally the submitting thread then runs the workers itself, which saves a
+//! wake-up. The replies collect in the connection's outbox, which the server polls.
 
 use std::{
     sync::Arc,
@@ -17,9 +21,9 @@ use super::{
 
 /// Minimum number of writes for one worker that is worth the wake-up of another thread.
 const PARALLEL_SHARE: usize = 64;
-/// On the thread of the peers, writes are deferred while fewer than this wait. They then share a tick and its
-/// packets with the messages that have arrived together with them. A lone write suggests an idle node, and
-/// runs at once.
+/// On the thread that carries the traffic between nodes, writes are deferred while fewer than this many wait.
+/// The worker then handles them in one batch with the peer messages that arrived at the same time, and their
+/// output shares packets. A lone write suggests an idle node, and runs at once.
 const MAX_DEFERRED: usize = 64;
 
 /// A client connection: operations are submitted in batches, and replies arrive in any order.
@@ -48,19 +52,23 @@ impl Connection {
         let may_defer = self.is_on_peer_thread && requests.len() > 1;
         self.sort(requests);
         let shared = &self.grid.inner.shared;
+
         // This thread runs one of the large shares, and idle threads run the others meanwhile.
         let large =
             self.sorted.iter_mut().enumerate().filter(|(_, messages)| messages.len() >= PARALLEL_SHARE);
         for (number, messages) in large.skip(1).take_while(|_| shared.pool.has_idle_thread()) {
             shared.post_on_pool(number, messages);
         }
+
         for (number, messages) in self.sorted.iter_mut().enumerate() {
-            match shared.worker(number).filter(|_| !messages.is_empty()) {
-                Some(worker) if may_defer && worker.waiting() + messages.len() < MAX_DEFERRED => {
-                    worker.defer_all(messages)
+            if let Some(worker) = shared.worker(number)
+                && !messages.is_empty()
+            {
+                if may_defer && worker.waiting() + messages.len() < MAX_DEFERRED {
+                    worker.defer_all(messages);
+                } else {
+                    worker.post_all(messages);
                 }
-                Some(worker) => worker.post_all(messages),
-                None => {}
             }
         }
     }
@@ -76,6 +84,7 @@ impl Connection {
         }
     }
 
+    /// Moves the requests into `self.sorted`, by the worker that owns their partition.
     fn sort(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         let shared = &self.grid.inner.shared;
         for (partition, mut request) in requests.drain(..) {
@@ -84,7 +93,7 @@ impl Connection {
         }
     }
 
-    /// Appends all pending replies to `replies`. If there are none, the next one wakes the task.
+    /// Appends all queued replies to `replies`. If there are none, the next one wakes the task.
     pub fn poll_replies(&self, cx: &mut Context<'_>, replies: &mut Vec<Reply>) -> Poll<()> {
         self.outbox.poll_take(cx, replies)
     }

@@ -1,4 +1,9 @@
-//! Cutover: switches this node's partitions to each new version of the catalog.
+//! Cutover: switches this node's partitions to each new version of the catalog, the cluster's metadata.
+//!
+//! One task follows the catalog. For each version it loads the models and other files that are new, compiles
+//! the definitions into a [`View`], and hands that to the workers. The servers get the view last, so no
+//! request is validated against a definition that the partitions lack. A failed cutover is retried with
+//! backoff.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -40,6 +45,7 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
             while freeing.try_join_next().is_some() {}
             served = named;
         }
+
         tokio::select! {
             changed = catalog.changed() => {
                 if changed.is_err() {
@@ -60,6 +66,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     reference::follow(grid, catalog).await;
     processors::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
+
     shared.reasons.follow(catalog);
     let compiled = Arc::new(grid.newest_view().recompile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());
@@ -67,6 +74,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     let subjects = DriftSubject::all(catalog, &compiled);
     shared.drift.follow(&subjects, &shared.models);
     shared.shares.follow(&subjects, shared.clock.now().wall, shared.clock.mono_us());
+
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;
     view.send_replace(compiled);
@@ -103,7 +111,7 @@ pub(super) async fn reached(mut view: watch::Receiver<Arc<View>>, version: Catal
 /// visible on all. A node that misses the timeout rejects requests for objects that it does not know yet.
 pub(super) async fn others_reached(grid: &Grid, version: CatalogVersion) {
     let Some(net) = grid.net() else { return };
-    let asked = grid.peers(false).into_iter().map(|node| {
+    let calls = grid.peers(false).into_iter().map(|node| {
         let net = net.clone();
         async move {
             if let Err(error) = net.call(node, &AwaitView { version }, PEER_TIMEOUT).await {
@@ -111,5 +119,5 @@ pub(super) async fn others_reached(grid: &Grid, version: CatalogVersion) {
             }
         }
     });
-    asked.collect::<JoinSet<()>>().join_all().await;
+    calls.collect::<JoinSet<()>>().join_all().await;
 }

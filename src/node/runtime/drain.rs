@@ -1,5 +1,10 @@
 //! Graceful shutdown (protocol rules 21 and 48): other nodes take over a node's replicas and its vote before
 //! it exits.
+//!
+//! The node first announces its stop in the catalog: as a *drain*, which moves all its replicas away, or as a
+//! *planned restart*, after which the cluster waits for it. It keeps serving until neither a partition nor
+//! the control group (the Raft group that orders metadata) needs it. Finally it marks itself as down, so that
+//! the others need not wait for the failure timeout.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -62,7 +67,8 @@ impl Grid {
         self.leave_boxed(within, &mut progress).await;
     }
 
-    /// Boxed for the reason given at `impl Node`.
+    /// The future is boxed in a non-generic function, so that it is compiled once, in this crate, and not in
+    /// each crate that polls it.
     fn leave_boxed<'a>(
         &'a self,
         within: Duration,
@@ -73,6 +79,7 @@ impl Grid {
                 tracing::warn!("failed to hand over all replicas within {} s", within.as_secs());
                 self.resign().await;
             }
+
             self.finish_forwarded().await;
             if self.has_successors()
                 && !matches!(timeout(ANNOUNCE_TIMEOUT, self.announce_shutdown()).await, Ok(Ok(())))
@@ -95,6 +102,7 @@ impl Grid {
                     () = self.alone() => {}
                 }
             }
+
             if !self.holds_last_copy() {
                 return;
             }
@@ -120,6 +128,7 @@ impl Grid {
             let nodes = || held.in_sync.iter().map(|replica| replica.node);
             nodes().any(|node| node == self.me()) && !nodes().any(stays)
         };
+
         self.inner.options.durability() == Durability::Off
             && catalog.members().len() > 1
             && self.inner.shared.status.iter().any(|worker| worker.row_bytes.load(Ordering::Relaxed) > 0)
@@ -139,6 +148,7 @@ impl Grid {
     /// Announces the stop, and waits until neither a partition nor the control group needs this node.
     async fn give_away(&self, progress: &mut impl FnMut(ReplicaCounts)) -> Result<()> {
         self.commit_command(self.announcement()?).await?;
+
         let mut polls = interval(POLL_INTERVAL);
         let mut reports = interval(PROGRESS_INTERVAL);
         while self.health().node(self.me()) != NodeState::Drained {
@@ -162,6 +172,7 @@ impl Grid {
         }
     }
 
+    /// Whether this node sees any other member as up.
     fn hears_others(&self, health: &ClusterHealth) -> bool {
         self.peers(true).into_iter().any(|node| health.node(node).is_up())
     }
@@ -179,6 +190,7 @@ impl Grid {
         }
     }
 
+    /// Whether the control group still needs this node's vote.
     pub(super) fn is_needed_voter(&self) -> bool {
         let observed = self.inner.shared.observed.load();
         self.inner.control.needed_voters(&observed.silent).contains(&self.me())

@@ -1,4 +1,8 @@
-//! Explanations on request. They wait in the [inference queue](super::inference), so they delay no write.
+//! Explains scores on request, by the contribution of each feature.
+//!
+//! The rows are either given by the caller, or stored. A stored score is computed again with the revision of
+//! the binding that the row's lineage names, and is explained only if the result matches. Requests wait in
+//! the [inference queue](super::inference), so they delay no write.
 
 use std::{cell::LazyCell, sync::Arc};
 
@@ -50,6 +54,7 @@ impl Grid {
             let (explainer, mut report) =
                 begin(&shared.models, &version, &Compiled::unbound(&schema, &version)?, score)?;
             let width: usize = version.inputs.iter().map(|input| input.width).sum();
+
             // Only expressions read the key, and the plan has none.
             let key = Key::from(0);
             let end_us = shared.clock.mono_us() + RUN_US;
@@ -98,13 +103,16 @@ fn explain_record(
     let schema = schema
         .ok_or_else(|| Error::invalid(format!("the map `{}` is plain: it has no scores", map.map.name)))?;
     let row = RowRef::trusted(schema, record.value())?;
+
     let inputs_changed = map.deciders.iter().any(|decider| row.is_stale(decider.column));
     let mut outputs = map.bindings.iter().flat_map(|binding| &binding.outputs);
     if inputs_changed && !outputs.any(|output| matches!(output.kind, Kind::F32 | Kind::F64)) {
         return Err(changed_inputs("decided, and it has no score to explain"));
     }
+
+    // If no current binding fills the column, try the revisions that have scored the row.
     let former =
-        LazyCell::new(|| Vec::from_iter(record.lineage().filter_map(|from| scorer(catalog, map, from))));
+        LazyCell::new(|| record.lineage().filter_map(|from| scorer(catalog, map, from)).collect::<Vec<_>>());
     let (present, score) = explained_column(map.bindings.iter().map(Arc::as_ref), schema, column)
         .or_else(|error| explained_column(former.iter(), schema, column).map_err(|_| error))?;
     let column = &schema.columns()[score.column].name;
@@ -115,6 +123,7 @@ fn explain_record(
         Error::not_found(format!("the score `{column}` of this row is null"))
             .hint("`embergrid map get` says why")
     })?;
+
     let binding = scoring_revision(catalog, present, record).map_err(|error| {
         error.within(format_args!("the revision that scored `{column}` is gone")).hint(EXPLAIN_VALUES)
     })?;
@@ -123,10 +132,12 @@ fn explain_record(
     let score = compiled.explained_score(schema, Some(column))?;
     let (explainer, report) = begin(models, version, &compiled, score)?;
     let explained = explainer.explain(&row, &Key::from_packed(record.key())?)?;
+
     if (explained.score - stored).abs() > tolerance(version.outputs[score.output].role, stored) {
         let now = explained.score;
         return Err(changed_inputs(&format!("scored: they now give {now}, but `{column}` is {stored}")));
     }
+
     let scored_by = ScoredBy {
         binding: binding.name.clone(),
         revision: binding.revision,
@@ -170,7 +181,7 @@ fn scoring_revision(catalog: &Catalog, present: &Compiled, record: &Record) -> R
     })
 }
 
-/// An explainer, and its report without rows.
+/// Creates an explainer and an empty report. Fails if explaining one row would take too long.
 fn begin(
     models: &Models,
     version: &ModelVersion,
@@ -187,6 +198,7 @@ fn begin(
         ))
         .hint("explain this model in its own library, or give it fewer features"));
     }
+
     let report = Explanation {
         model: version.name.clone(),
         model_version: version.version,

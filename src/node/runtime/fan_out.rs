@@ -56,6 +56,7 @@ impl FanOut {
         if !error.is_transient() || error.class == Class::Overloaded {
             return Err(error);
         }
+
         let deadline_us = now_us.saturating_add(self.retry_us);
         let budget = self.failing.entry(partition).or_insert_with(|| RetryBudget::until(deadline_us));
         let pause = budget.next_pause(error, now_us, random)?;
@@ -69,7 +70,7 @@ impl FanOut {
     }
 
     /// Resets all retry budgets, for a request that has made progress and reads its partitions one after
-    /// another: the time that one has waited for its turn says nothing about its primary.
+    /// another: the time that a partition has waited for the others says nothing about its primary.
     pub fn reset_retries(&mut self) {
         self.failing.clear();
     }

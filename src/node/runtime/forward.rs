@@ -1,6 +1,9 @@
 //! Forwards the requests that were queued during a primary handover to the new primary, with their ids
 //! (protocol rule 18).
 //!
+//! A primary that hands its partition to another node queues new requests meanwhile. Forwarding them turns
+//! the handover into a short pause for clients, instead of errors.
+//!
 //! The receiver may not know its new role yet. So the call names the placement version, and the receiver
 //! waits until its workers have that version. If the response is lost, the outcome of the requests is
 //! unknown; sessions retry them under the same ids.
@@ -109,6 +112,7 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
     let catalog = grid.view().version;
     let mut full = Vec::new();
     let mut open = BTreeMap::new();
+
     for Forward { to, partition, placement, request } in forwards {
         let origin = request.origin;
         let packed = Packed::pack(partition, *request, now_us);
@@ -118,6 +122,7 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
         }
         call.add(placement, origin, packed);
     }
+
     full.extend(open.into_values());
     full
 }
@@ -149,12 +154,14 @@ impl Outgoing {
         grid.inner.shared.connections.answer(self.origins.into_iter().zip(answers));
     }
 
+    /// Makes the call, and returns one result for each request, in order.
     async fn ask(&self, grid: &Grid) -> Vec<Result<Outcome>> {
         if !grid.net().is_some_and(|net| net.reaches(self.to, Forwarded::LANE)) {
             // The requests were neither executed nor sent, so a retry is safe.
             let refusal = |packed: &Packed| Err(Primaries::elsewhere(packed.partition, Some(self.to)));
             return self.forwarded.requests.iter().map(refusal).collect();
         }
+
         let why = match grid.call_node(self.to, &self.forwarded, WITHIN).await {
             Ok(answers) if answers.len() == self.origins.len() => return answers,
             Ok(_) => "its response does not match the request".into(),
@@ -175,12 +182,14 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
+/// Executes forwarded requests, once this node has caught up with the sender's catalog and placement.
 async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcome>>> {
     let Forwarded { placement, catalog, requests } = forwarded;
     grid.adopt(catalog).await?;
     let mut placed = grid.inner.shared.placed.subscribe();
     // After a timeout, the worker rejects the requests.
-    let _ = timeout(CATCH_UP_TIMEOUT, placed.wait_for(|told| *told >= placement)).await;
+    let _ = timeout(CATCH_UP_TIMEOUT, placed.wait_for(|posted| *posted >= placement)).await;
+
     let view = grid.view();
     let now = grid.inner.shared.now();
     let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();
@@ -204,6 +213,7 @@ impl Packed {
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
             Op::Features { at, entity } => PackedOp::Features(at, entity),
         };
+
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
         Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence, turns }
     }
@@ -245,6 +255,7 @@ impl Packed {
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
             PackedOp::Features(at, entity) => Op::Features { at, entity },
         };
+
         let deadline_us = left_us.map(|left_us| now.mono_us.saturating_add(left_us));
         let origin = Origin::default();
         Ok((
@@ -265,6 +276,7 @@ impl Packed {
     }
 }
 
+/// Compiles the text of a forwarded update.
 fn update(view: &View, map: MapId, text: &str, now: Timestamp) -> Result<Update> {
     let unknown = || {
         Error::unavailable(format!("this node does not know the map {map} of a forwarded update (yet)"))

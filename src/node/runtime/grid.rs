@@ -1,4 +1,8 @@
-//! The handle through which servers use a node.
+//! [`Grid`], the handle through which servers use a node.
+//!
+//! This file has the type, and its methods for the state of the node and the cluster: the catalog (the
+//! replicated metadata), the view (its compiled form), health, and the locations of primaries. The other
+//! modules of the runtime add their own methods, such as reads, writes and deploys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -129,6 +133,7 @@ impl Grid {
     pub fn health(&self) -> ClusterHealth {
         let shared = &self.inner.shared;
         let catalog = self.catalog();
+
         let mut observed = Observations::clone(&shared.observed.load());
         let unserved = shared.outages(&catalog);
         observed.unserved.extend(unserved.into_iter().map(|partition| (self.me(), partition)));
@@ -139,6 +144,7 @@ impl Grid {
             let others = catalog.members().map(|member| member.node.id).filter(|node| *node != self.me());
             observed.unreached = others.filter(|node| !seen.contains_key(node)).collect();
         }
+
         ClusterHealth::new(&catalog, &observed)
     }
 
@@ -152,26 +158,36 @@ impl Grid {
         self.inner.control.voters()
     }
 
-    /// Cause and remedy if there is no leader because this node reaches too few voters.
+    /// Describes the cause and the remedy if the control group has no leader because this node reaches too
+    /// few voters.
     pub fn lost_majority(&self) -> Option<String> {
-        let voters = self.leader().is_none().then(|| self.voters())?;
+        if self.leader().is_some() {
+            return None;
+        }
+
+        let voters = self.voters();
         let catalog = self.catalog();
         let observed = self.inner.shared.observed.load();
-        let up = BTreeSet::from_iter(
-            voters.difference(&observed.silent).copied().filter(|node| catalog.is_up(*node)),
-        );
+        let up: BTreeSet<_> =
+            voters.difference(&observed.silent).copied().filter(|node| catalog.is_up(*node)).collect();
         let reached = up.len();
         let all = voters.len();
-        (!is_majority(&[voters], &up)).then(|| {
-            format!("the majority is lost, as this node reaches {reached} of {all} voters: start the others")
-        })
+        if is_majority(&[voters], &up) {
+            return None;
+        }
+        Some(format!(
+            "the majority is lost, as this node reaches {reached} of {all} voters: start the others"
+        ))
     }
 
     /// Adds the [lost majority](Self::lost_majority) to the hint of an error of availability, once.
     pub fn note_lost_majority(&self, error: Error) -> Error {
-        let is_outage = matches!(error.class, Class::Unavailable | Class::NotPrimary);
-        let Some(cause) = is_outage.then(|| self.lost_majority()).flatten() else { return error };
-        // Other hints stay, such as that a write may have taken effect.
+        if !matches!(error.class, Class::Unavailable | Class::NotPrimary) {
+            return error;
+        }
+        let Some(cause) = self.lost_majority() else { return error };
+
+        // The cause replaces a hint to retry. Other hints stay, such as that a write may have taken effect.
         match error.hint.clone().filter(|hint| !hint.starts_with("retry")) {
             Some(hint) if hint.contains(&cause) => error,
             Some(hint) => error.hint(format!("{cause}; {hint}")),
@@ -280,9 +296,10 @@ impl Grid {
             self.inner.shared.post_to(worker, request(sender));
             answer
         };
-        let asked: Vec<_> = (0..self.workers()).map(ask).collect();
+        let answers: Vec<_> = (0..self.workers()).map(ask).collect();
+
         let mut all = Vec::new();
-        for answer in asked {
+        for answer in answers {
             all.extend(answer.await.unwrap_or_default());
         }
         all

@@ -1,4 +1,7 @@
-//! Reports the incidents of enrichment and the backlog of the outboxes as metrics.
+//! The metrics of enrichment, which adds context and computed columns to a written row.
+//!
+//! An *incident* is something that went wrong there, such as a read of another partition that was missed. The
+//! *backlog* consists of the events for other partitions that still wait in outboxes.
 
 use embergrid_core::partition::{Backlog, MapView};
 use embergrid_definitions::{enrich::Incident, expr::mask_literals};
@@ -26,13 +29,14 @@ impl Grid {
         let accounts = if view.has_outboxes() { self.accounts().await } else { Vec::new() };
         let Backlog { events, age_us } = accounts.iter().map(|account| account.backlog).sum();
         let maps: Vec<_> = view.maps.values().filter_map(|map| label_values(map)).collect();
+
         let metrics = self.metrics();
         metrics.observe_backlog(events, age_us);
         metrics.observe_enriched_maps(&maps);
     }
 }
 
-/// The incidents that a map can have; none for a plain map.
+/// The label values of the incident counters that a map can have; `None` for a plain map.
 fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
     let columns = view.map.schema()?.columns();
     let mut map = EnrichedMap { name: &view.map.name, ..EnrichedMap::default() };

@@ -79,6 +79,7 @@ impl InferenceQueue {
         let capacity = capacity.map_err(|_| {
             Error::overloaded("too many inference requests are queued on this node").hint("retry in a moment")
         })?;
+
         let turn = self.runs.clone().acquire_owned().await;
         let running = runtime.spawn_blocking(move || {
             let _permits = (capacity, turn);
@@ -117,6 +118,7 @@ impl Grid {
             ))
             .hint(format!("send at most {max} at a time")));
         }
+
         let bytes: usize = inputs.iter().map(tensor_bytes).sum();
         if let Some(parts) = loaded.model.split(&inputs, TENSOR_PART.rows(version, &loaded))
             && let Some(outputs) = self.infer_parts(version, &loaded, parts, 2 * bytes).await?
@@ -126,8 +128,8 @@ impl Grid {
         self.infer_once(version, loaded, inputs, bytes).await
     }
 
-    /// Returns `None` if the outputs cannot be joined, because their shapes depend on the data, or exceed
-    /// those of the version.
+    /// Runs the parts of a split request one after another, and concatenates their outputs. Returns `None` if
+    /// the outputs cannot be joined, because their shapes depend on the data, or exceed those of the version.
     async fn infer_parts(
         &self,
         version: &ModelVersion,
@@ -153,7 +155,7 @@ impl Grid {
         Ok(Some(joined))
     }
 
-    /// `bytes` are those that the whole request holds meanwhile.
+    /// Runs the model once. `bytes` is the memory that the whole request holds meanwhile.
     async fn infer_once(
         &self,
         version: &ModelVersion,
@@ -180,6 +182,7 @@ impl Grid {
         // Charge for all rows: they share the buffer of their message, which stays allocated.
         let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
         rows.truncate(ROWS.rows(version, &*self.loaded_model(version)?));
+
         let shared = self.inner.shared.clone();
         let model = version.clone();
         let count = rows.len();
@@ -260,6 +263,7 @@ impl Grid {
         let metrics = shared.metrics.model(&version.name, version.version);
         let clock = shared.clock;
         let since_us = clock.mono_us();
+
         let measured = move || {
             let start_us = clock.mono_us();
             let outcome = run();

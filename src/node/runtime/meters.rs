@@ -1,4 +1,7 @@
-//! Metrics of scores and decisions, by binding and model.
+//! Records the metrics of scores and decisions, by binding and model.
+//!
+//! The metrics registry finds a counter by the strings of its labels. Workers record on the path of every
+//! write, so this module caches the counters under ids.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -59,6 +62,7 @@ impl Meters {
             failed += 1;
         }
         meter.model.failed(failed);
+
         let scored = rows.len() as u64 - failed;
         if scored > 0 {
             meter.binding.count(Outcome::Ok, scored);
@@ -74,10 +78,12 @@ impl Meters {
     /// Records a decision.
     pub(super) fn decided(&self, Decided { decider, index, .. }: &Decided) {
         let revision = decider.revision;
-        if let Some(known) = self.decisions.read().get(&decider.binding).filter(|of| of.revision == revision)
+        if let Some(known) = self.decisions.read().get(&decider.binding)
+            && known.revision == revision
         {
             return known.counters[*index].add(1);
         }
+
         let counter = |one: &Decision| self.metrics.decisions(&decider.name, &one.outcome, one.is_fallback);
         let counters: Vec<_> = decider.decisions.iter().map(counter).collect();
         counters[*index].add(1);
@@ -85,16 +91,17 @@ impl Meters {
     }
 
     fn of(&self, binding: &Compiled) -> Arc<Meter> {
-        let of = (binding.id, binding.model.load_key);
-        if let Some(meter) = self.known.read().get(&of) {
+        let key = (binding.id, binding.model.load_key);
+        if let Some(meter) = self.known.read().get(&key) {
             return Arc::clone(meter);
         }
+
         let name = &binding.model.name;
         let version = binding.model.version;
         let meter = Meter {
             binding: self.metrics.binding(&binding.name, name, version),
             model: self.metrics.model(name, version),
         };
-        Arc::clone(self.known.write().entry(of).or_insert_with(|| Arc::new(meter)))
+        Arc::clone(self.known.write().entry(key).or_insert_with(|| Arc::new(meter)))
     }
 }

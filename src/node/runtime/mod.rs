@@ -2,7 +2,10 @@
 //!
 //! A node's partitions are divided among workers ([`embergrid_core::worker`]). A sender posts messages to a
 //! worker and, if the worker is idle, handles them on its own thread ([`combiner`]). The worker's [`driver`]
-//! scores rows in batches, and delivers replies, frames and events at the end of each tick.
+//! scores rows in batches, and delivers replies, frames and events at the end of each *tick*, the batch of
+//! messages that the worker handles together.
+//!
+//! [`Node`] starts and stops all of this, and servers use it through a [`Grid`].
 
 mod alarm;
 mod authority;

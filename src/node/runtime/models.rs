@@ -1,4 +1,7 @@
-//! The models that the catalog names, loaded here before this node serves by it.
+//! Loads the models that the catalog names, before this node switches to that catalog.
+//!
+//! A model whose file is missing or does not load must not stop the node. It is recorded as unavailable, and
+//! a background task retries it with backoff.
 
 use std::{sync::Arc, time::Duration};
 
@@ -63,10 +66,12 @@ pub(super) async fn repair(grid: Grid) {
     loop {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         let unavailable = grid.unavailable_models();
+        // The operator is `|`, so that both repairs always run.
         let lacked_blobs = reference::repair(&grid).await | processors::repair(&grid).await;
         if unavailable.is_empty() && !lacked_blobs {
             backoff.reset();
         }
+
         for version in unavailable {
             if let Ok(loaded) = load(control, &options.engine, &version).await {
                 shared.models.insert(version.load_key(), loaded);
@@ -88,14 +93,16 @@ impl Grid {
         self.catalog().model_versions().filter(has_failed).cloned().collect()
     }
 
-    /// Fails if a model that the records of a source wait for is not loaded here. Unlike a client, a source
-    /// can wait, so its backlog is not stored unscored.
+    /// Fails if this node has not loaded a model that must score the records of a source connector. Unlike a
+    /// client, a source can wait, which keeps its backlog from being stored without scores.
     pub(super) fn require_models_for(&self, batch: &SourceBatch) -> Result<()> {
         let view = self.view();
         let map = batch.splits(&view).next().and_then(|split| view.maps.get(&split?.map));
-        let mut awaited =
-            map.iter().flat_map(|map| &map.bindings).filter(|binding| binding.mode == Mode::Sync);
-        awaited.try_for_each(|binding| self.inner.shared.models.require(&binding.model.load_key).map(drop))
+        let awaited = map.iter().flat_map(|map| &map.bindings).filter(|binding| binding.mode == Mode::Sync);
+        for binding in awaited {
+            self.inner.shared.models.require(&binding.model.load_key)?;
+        }
+        Ok(())
     }
 
     /// The most writes to a map that can begin together, and still be scored in half the deadline of each
@@ -134,6 +141,7 @@ async fn compile(bytes: Bytes, engine: &embergrid_engine::Options, version: &Mod
     let format = format_of(version.kind);
     let backend = version.backend;
     let inputs = version.inputs.clone();
+
     let load = move || -> Result<Loaded> {
         let mut model = Model::load(&bytes, format, &options_for(backend, &engine)?)?;
         isolate_rows(&mut model, &inputs);

@@ -9,6 +9,7 @@ pub fn raise_open_files() -> usize {
     if let Err(error) = raised {
         tracing::warn!("failed to raise the limit on open files: {error}");
     }
+
     // None: there is no limit.
     let limit = if raised.is_ok() { maximum } else { current };
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)

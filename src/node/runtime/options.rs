@@ -1,4 +1,5 @@
-//! The options of a node.
+//! The options with which a node is started, their defaults, and the settings that are derived from them for
+//! the partitions, the supervisor and the control group.
 
 use std::{path::PathBuf, time::Duration};
 

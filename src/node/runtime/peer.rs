@@ -1,4 +1,5 @@
-//! Passes the messages from other nodes to the workers.
+//! Passes the replication messages from other nodes to the workers that own their partitions. The messages
+//! are deferred, so that a worker handles those that arrive together in one batch.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Thread pools. The score pool runs jobs, and batches too expensive to run inline; another runs long calls
-//! of processors.
+//! A thread pool for CPU-bound work, with two priorities.
+//!
+//! A node has two such pools. The score pool runs jobs, and the batches of scores that are too expensive for
+//! a worker's own thread. The other runs long calls of entry processors.
 
 use std::{
     collections::VecDeque,
@@ -32,10 +34,12 @@ struct Queues {
 
 #[derive(Default)]
 struct Tasks {
-    /// Each with its expected duration in microseconds; 0 if that is not counted.
+    /// The tasks that a client waits for, each with its expected duration in microseconds; 0 if that is not
+    /// counted.
     now: VecDeque<(Task, u64)>,
     /// The sum of those durations.
     backlog_us: u64,
+    /// The background tasks.
     later: VecDeque<Task>,
     /// The running tasks from `now` and from `later`.
     running_now: usize,
@@ -81,7 +85,7 @@ impl Pool {
         });
     }
 
-    /// The expected duration of the counted tasks that have not begun, for each thread.
+    /// The expected duration of the counted tasks that have not begun, divided by the number of threads.
     pub(super) fn backlog_us(&self) -> u64 {
         self.queues.tasks.lock().backlog_us / self.count as u64
     }

@@ -1,4 +1,8 @@
 //! Proposes the configuration changes that the primaries of this node ask for.
+//!
+//! A primary cannot add or remove a replica by itself: the control group, which orders all changes of
+//! metadata, must commit that. One task batches the requests of all partitions into commands, and reports the
+//! rejected ones back to their primaries.
 
 use std::sync::{Arc, Weak};
 
@@ -15,24 +19,27 @@ use super::{shared::Shared, threads::outcome};
 pub(super) async fn run(
     shared: Weak<Shared>,
     control: Arc<Control>,
-    mut asked: mpsc::UnboundedReceiver<Proposed>,
+    mut requests: mpsc::UnboundedReceiver<Proposed>,
 ) {
     let mut proposals = Proposals::default();
     let mut under_way = JoinSet::new();
     let mut arrived = Vec::new();
     loop {
         tokio::select! {
-            count = asked.recv_many(&mut arrived, MAX_CONFIGURATION_CHANGES) => {
+            count = requests.recv_many(&mut arrived, MAX_CONFIGURATION_CHANGES) => {
                 if count == 0 {
                     return;
                 }
-                arrived.drain(..).for_each(|proposed| proposals.add(proposed));
+                for proposed in arrived.drain(..) {
+                    proposals.add(proposed);
+                }
             }
             Some(ended) = under_way.join_next() => {
                 let Some((batch, outcome)) = outcome(ended) else { return };
                 settle(&shared, proposals.settle(batch, outcome));
             }
         }
+
         while let Some((batch, command)) = proposals.next_command(&control.catalog()) {
             under_way.spawn(propose(shared.clone(), control.clone(), batch, command));
         }
@@ -76,13 +83,14 @@ fn settle(shared: &Weak<Shared>, Settled { refused, removed, stale }: Settled) {
     if removed > 0 {
         tracing::warn!("{removed} replicas on other nodes did not answer in time, and will be copied again");
     }
+
     let Some(shared) = shared.upgrade() else { return };
     for refused in refused {
         shared.post(refused.partition, Input::Refused(refused));
     }
 }
 
-/// Records the commit latency. The reference is weak, so that a pending proposal does not keep the node
+/// Records the commit latency. The reference is weak, so that a proposal in flight does not keep the node
 /// alive.
 fn note_commit(shared: &Weak<Shared>, begun_us: Option<u64>) {
     if let (Some(shared), Some(begun_us)) = (shared.upgrade(), begun_us) {

@@ -1,4 +1,8 @@
-//! Purges (protocol rule 96): ends their grace periods, and asks the nodes how far they are.
+//! Drives purges, which delete the logs and snapshots that still hold erased data (protocol rule 96).
+//!
+//! A purge begins with a grace period, in which subscribers, sinks and retries can still read what they need.
+//! This module runs the timers that end that period (they *enforce* the purge), and asks all nodes whether
+//! they have finished deleting.
 
 use std::{fmt, time::Duration};
 
@@ -62,7 +66,7 @@ impl fmt::Display for PurgeHoldup {
     }
 }
 
-/// Asks a node what keeps it from finishing a purge.
+/// Asks a node for the reason why it has not finished a purge; `None` if it has.
 #[derive(Serialize, Deserialize)]
 struct CheckPurge(CatalogVersion);
 
@@ -123,6 +127,7 @@ impl Grid {
         self.newest_view().purge.is_pending().then(|| self.inner.options.purge_grace.as_micros() as u64)
     }
 
+    /// Checks this node's metadata, its workers and its disk. Returns `None` if all have finished the purge.
     async fn check_purge(&self, purge: CatalogVersion) -> Result<Option<PurgeCause>> {
         let Ok(metadata) = self.inner.control.purged() else { return Ok(Some(PurgeCause::DiskFault)) };
         // A worker that has stopped gives no answer.
@@ -132,6 +137,7 @@ impl Grid {
         let Some(handle) = &self.inner.shared.storage else {
             return Ok((!is_applied).then_some(PurgeCause::Working));
         };
+
         // Each check of a disk that hangs would block another thread.
         if handle.hangs(self.mono_us()) {
             return Ok(Some(PurgeCause::DiskFault));
@@ -139,6 +145,7 @@ impl Grid {
         let storage = handle.storage.clone();
         let on_disk = tokio::task::spawn_blocking(move || storage.purge_progress(purge));
         let on_disk = timeout(DISK_TIMEOUT, on_disk).await.unwrap_or(Ok(PurgeProgress::Pending));
+
         Ok(match on_disk.map_err(|_| Error::shutting_down())? {
             PurgeProgress::Done if is_applied => None,
             PurgeProgress::LacksSpace => Some(PurgeCause::DiskFault),

@@ -1,4 +1,9 @@
-//! The thread that computes the reasons of stored rows (protocol rule 79).
+//! Computes the *reasons* of stored rows: the features that have moved a row's score most towards its adverse
+//! end (protocol rule 79).
+//!
+//! Reasons are stored after the write. A partition requests them here, and one thread with a limited share of
+//! a core explains the row with the revision of the binding that scored it. The result goes back to the
+//! partition as a message.
 
 use std::{
     collections::HashMap,
@@ -49,7 +54,7 @@ impl Reasons {
 }
 
 impl Grid {
-    /// Updates the gauge of pending reasons; call it before rendering the metrics.
+    /// Updates the gauge of the reasons that are still owed; call it before rendering the metrics.
     pub async fn observe_reasons(&self) {
         let has_reasons = self.catalog().bindings().any(|binding| binding.spec.reasons.is_some());
         let accounts = if has_reasons { self.accounts().await } else { Vec::new() };
@@ -66,6 +71,7 @@ pub(super) fn request(shared: &Arc<Shared>, partition: PartitionId, task: Reason
     let answer = move |shared: &Shared, result| {
         shared.defer_to(shared.worker_of(partition), Input::Explained(partition, ticket, result).into());
     };
+
     let is_queued = shared.reasons.thread.try_run(move || {
         if let Some(shared) = node.upgrade() {
             answer(&shared, reasons_json(&shared, &task));
@@ -92,6 +98,7 @@ fn reasons_json(shared: &Shared, task: &ReasonsTask) -> Result<String> {
             error: Some(error.message.into_owned()),
         },
     };
+
     shared.metrics.reasons(&task.binding, stored.error.is_some()).add(1);
     serde_json::to_string(&stored).map_err(|error| Error::internal(error.to_string()))
 }
@@ -114,6 +121,7 @@ impl Revisions {
         if let Some(known) = compiled.get(&key) {
             return Ok(known.clone());
         }
+
         let revision = Arc::new(Revision::compile(&self.catalog, models, task)?);
         compiled.insert(key, revision.clone());
         Ok(revision)
@@ -134,7 +142,11 @@ impl Revision {
         let binding = catalog.binding_at(&task.binding, task.revision)?;
         let map = catalog.map(&binding.spec.map)?;
         let model = catalog.model_of(&binding)?.ok_or_else(deleted)?;
-        let schema = map.schema().filter(|_| map.id == task.map).ok_or_else(deleted)?.clone();
+        let schema = match map.schema() {
+            Some(schema) if map.id == task.map => schema.clone(),
+            _ => return Err(deleted()),
+        };
+
         let compiled = compile_to_explain(&binding, map, model)?;
         let plan = compiled.reasons.clone().ok_or_else(deleted)?;
         Ok(Revision { explainer: Explainer::new(models, model, &compiled, plan.score)?, schema, plan })

@@ -1,4 +1,8 @@
-//! Routes replies: to the outbox of a connection, or to the caller of a single operation.
+//! Routes the replies of workers to whoever submitted the operations.
+//!
+//! Each request carries a reply address ([`Origin`]): a connection number and a tag. The replies for a
+//! connection collect in its outbox, which one task polls. A single call has the reserved number [`CALLS`],
+//! and its tag identifies a oneshot channel.
 
 use std::{
     collections::HashMap,
@@ -26,7 +30,7 @@ pub struct Reply {
 /// The connection number reserved for single calls.
 const CALLS: u32 = 0;
 
-/// The pending replies of one connection, consumed by one task.
+/// The queued replies of one connection, consumed by one task.
 #[derive(Debug, Default)]
 pub(super) struct Outbox(Mutex<Waiting>);
 
@@ -42,12 +46,13 @@ impl Outbox {
         waiting.replies.append(replies);
         let taker = waiting.taker.take();
         drop(waiting);
+
         if let Some(taker) = taker {
             taker.wake();
         }
     }
 
-    /// Takes all pending replies, or waits for the first.
+    /// Takes all queued replies, or waits for the first.
     pub(super) fn poll_take(&self, cx: &mut Context<'_>, replies: &mut Vec<Reply>) -> Poll<()> {
         let mut waiting = self.0.lock();
         if waiting.replies.is_empty() {
@@ -57,6 +62,7 @@ impl Outbox {
             }
             return Poll::Pending;
         }
+
         replies.append(&mut waiting.replies);
         Poll::Ready(())
     }
@@ -95,7 +101,9 @@ impl Connections {
     /// Delivers answers that did not come from this node's workers.
     pub(super) fn answer(&self, answers: impl IntoIterator<Item = (Origin, Result<Outcome>)>) {
         let mut deliveries = Deliveries::default();
-        answers.into_iter().for_each(|(origin, answer)| deliveries.push(self, origin, answer));
+        for (origin, answer) in answers {
+            deliveries.push(self, origin, answer);
+        }
         deliveries.flush(self);
     }
 

@@ -1,4 +1,6 @@
-//! Retry budget: exponential backoff up to a deadline.
+//! Paces the retries of a request after transient errors, such as a primary that has moved: exponential
+//! backoff with jitter, up to a deadline. The caller passes the time and the randomness, and does the
+//! waiting.
 
 use std::time::Duration;
 

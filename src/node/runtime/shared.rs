@@ -1,4 +1,9 @@
-//! The state that all parts of a node share.
+//! The state that all parts of a node share: its workers, tasks and threads.
+//!
+//! A *worker* is the state machine that owns some of the partitions, and is reached only through its mailbox.
+//! *Posting* a message runs the worker on the calling thread if it is idle. *Deferring* leaves that to a
+//! task, so that more messages can join the batch. Reads bypass the workers, through the [`Reader`] that each
+//! primary publishes here.
 
 use std::{
     collections::BTreeMap,
@@ -136,8 +141,9 @@ pub(super) struct Shared {
 impl Shared {
     /// The node's runtime, if it is a single thread that carries peer traffic.
     pub(super) fn peer_thread(&self) -> Option<&Handle> {
-        (self.net.is_some() && self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread)
-            .then_some(&self.runtime)
+        let is_peer_thread =
+            self.net.is_some() && self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread;
+        is_peer_thread.then_some(&self.runtime)
     }
 
     /// Hands a message to the worker of a partition.
@@ -178,7 +184,11 @@ impl Shared {
         let Some(worker) = self.worker(number) else { return };
         worker.enqueue(messages);
         let shared = self.clone();
-        self.pool.run(move || shared.worker(number).into_iter().for_each(Combiner::drain));
+        self.pool.run(move || {
+            if let Some(worker) = shared.worker(number) {
+                worker.drain();
+            }
+        });
     }
 
     /// Hands an input to every worker.
@@ -248,11 +258,13 @@ impl Shared {
         if batch.rows() == 0 {
             return Vec::new();
         }
+
         let model = batch.model().clone();
         let binding = batch.binding().clone();
         let start_us = self.clock.mono_us();
         let scores = batch.run();
         let infer_us = self.clock.mono_us().saturating_sub(start_us);
+
         // A run that fails early says nothing about the cost.
         if scores.iter().any(|(_, scores)| scores.is_ok()) {
             model.observe(scores.len(), infer_us);

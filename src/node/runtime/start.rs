@@ -1,4 +1,9 @@
 //! Startup and shutdown of a node.
+//!
+//! A node opens its data directory and recovers its rows, starts the peer network, and joins the control
+//! group, the Raft group that orders the cluster's metadata. It then loads the models, creates the workers,
+//! registers the handlers for the calls of other nodes, and spawns its background tasks. If a step fails, the
+//! network and the control group are shut down again.
 
 use std::{
     future::pending,
@@ -90,11 +95,13 @@ impl Node {
         Box::pin(async move {
             let metrics = Arc::new(Metrics::new());
             let opened = Control::open(options.data_dir.clone()).await?;
+
             let settings = options.clone();
             let node = opened.node();
             let cluster = opened.cluster();
             let limits = options.limits(opened.partition_count());
             let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
+
             let net = start_net(&options, &opened, &metrics).await?;
             let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
             if let (Err(_), Some(net)) = (&started, net) {
@@ -104,6 +111,7 @@ impl Node {
         })
     }
 
+    /// Joins the cluster's control group, and starts the workers.
     pub(super) async fn join(
         options: Options,
         opened: Opened,
@@ -182,6 +190,7 @@ async fn disk_failed(grid: &Grid) -> Error {
     }
 }
 
+/// Whether this node is the sole holder of some partition.
 fn holds_alone(grid: &Grid) -> bool {
     grid.catalog().configurations().iter().any(|held| held.sole_node() == Some(grid.me()))
 }
@@ -197,12 +206,14 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
     if options.secret.is_empty() {
         return Ok(None);
     }
+
     let listen = &options.peer_listen;
     let found = tokio::net::lookup_host(listen).await.map(|mut found| found.next());
     let listen = found.ok().flatten().ok_or_else(|| {
         Error::invalid(format!("cannot listen for peers at {listen}"))
             .hint("expected an address of the form host:port")
     })?;
+
     let net = Net::start(
         net::Options {
             node: opened.node(),
@@ -218,6 +229,7 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
     Ok(Some(net))
 }
 
+/// Builds the rest of the node, once the control group has a catalog.
 async fn start_workers(
     mut options: Options,
     control: Arc<Control>,
@@ -235,6 +247,7 @@ async fn start_workers(
         }
         None => (None, RecoveredState::default()),
     };
+
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
@@ -245,6 +258,7 @@ async fn start_workers(
     // Models run on the workers, on the score pool, on as many inference threads, and on one loader thread.
     options.engine.limits =
         model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
+
     let models = Models::default();
     models::load_missing(&models, &control, &options.engine, &first).await;
 
@@ -260,7 +274,8 @@ async fn start_workers(
         feed_steps: TURN_STEPS,
         seed: first.cluster,
     };
-    let (proposals, asked) = mpsc::unbounded_channel();
+
+    let (proposals, proposed) = mpsc::unbounded_channel();
     let (forwards, waiting) = mpsc::unbounded_channel();
     let budget = Budget::new(memory_limit, options.receive_bytes);
     let (processors, unfinished) = Processors::start(cores() / 2, budget.clone())?;
@@ -303,8 +318,10 @@ async fn start_workers(
         is_broken: watch::Sender::new(false),
         workers: OnceLock::new(),
     });
+
     create_workers(&shared, setup, on_disk);
     let disk_threads = DiskThreads::start(&shared)?;
+
     let settings = options.supervision();
     let (view_sender, view) = watch::channel(Arc::new(View::default()));
     let inner = Inner {
@@ -322,8 +339,10 @@ async fn start_workers(
         sampling: Arc::default(),
     };
     let grid = Grid { inner: Arc::new(inner) };
+
     let mut tasks = JoinSet::new();
     let supervision = Supervision::new(&shared, control.clone(), settings, MemoryWatch::new(memory_limit));
+
     if let Some(net) = &shared.net {
         peer::listen(&shared, net);
         cutover::answer(&grid, net);
@@ -335,11 +354,12 @@ async fn start_workers(
         forward::answer(&grid, net);
         job::answer(&grid, net);
     }
+
     for number in 0..workers {
         tasks.spawn(shared.clone().run_deferred(number));
     }
     tasks.spawn(supervision.run());
-    tasks.spawn(proposals::run(Arc::downgrade(&shared), control, asked));
+    tasks.spawn(proposals::run(Arc::downgrade(&shared), control, proposed));
     tasks.spawn(forward::run(grid.clone(), waiting));
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::wake_workers(grid.clone()));
@@ -356,6 +376,7 @@ async fn start_workers(
     tasks.spawn(processors::run(grid.clone(), unfinished));
     #[cfg(feature = "next-release")]
     tasks.spawn(upkeep::propose_canary(grid.clone()));
+
     wait_until_settled(&grid).await;
     Ok(Node { grid, tasks, disk_threads })
 }

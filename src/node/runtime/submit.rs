@@ -1,4 +1,7 @@
-//! Submits operations to the partitions of this node, and awaits their results.
+//! Submits work to the partitions of this node, and awaits the results: single operations, the batches of
+//! source connectors, and the work of jobs.
+//!
+//! Each submission registers a call, whose reply address travels with the message to the partition's worker.
 
 use std::sync::Arc;
 
@@ -27,9 +30,11 @@ impl Grid {
         &self,
         requests: Vec<Result<(PartitionId, Request)>>,
     ) -> Vec<Result<Outcome>> {
+        // Submit all requests before awaiting the first, so that they run concurrently.
         let submitted =
             |request: Result<_>| request.map(|(partition, request)| self.submit(partition, request));
         let under_way: Vec<_> = requests.into_iter().map(submitted).collect();
+
         let mut answers = Vec::with_capacity(under_way.len());
         for call in under_way {
             answers.push(match call {
@@ -54,6 +59,7 @@ impl Grid {
         if let Some(Err(error)) = batches.first().map(|(_, batch)| self.require_models_for(batch)) {
             return batches.iter().map(|_| Err(error.clone())).collect();
         }
+
         let shared = &self.inner.shared;
         let mut by_worker: Vec<Vec<Message>> = (0..self.workers()).map(|_| Vec::new()).collect();
         let mut under_way = Vec::with_capacity(batches.len());
@@ -62,7 +68,10 @@ impl Grid {
             by_worker[shared.worker_of(partition)].push(Input::Source(partition, call.origin, batch).into());
             under_way.push(call);
         }
-        by_worker.iter_mut().enumerate().for_each(|(worker, messages)| shared.post_all(worker, messages));
+        for (worker, messages) in by_worker.iter_mut().enumerate() {
+            shared.post_all(worker, messages);
+        }
+
         let mut replies = Vec::with_capacity(under_way.len());
         for call in under_way {
             let reply = call.answer().await.and_then(WorkReply::into_source);

@@ -1,6 +1,9 @@
 //! Runs a node's supervision state machine: exchanges heartbeats, performs its effects, and posts each
 //! placement to the workers.
 //!
+//! The state machine detects failed nodes, and on the control leader it decides the *placement*, the
+//! assignment of partitions to nodes. It performs no I/O itself.
+//!
 //! One task posts both placements and leases, because a lease from the control leader may be used only after
 //! the placement under which it was granted (protocol rule 14). A worker sees this task's messages in the
 //! order in which they were posted.
@@ -121,6 +124,7 @@ impl Supervision {
         let mut beacons = on_beat(Duration::from_micros(BEACON_EVERY_US));
         catalog.mark_changed();
         leadership.mark_changed();
+
         loop {
             let until_due = self.until_due();
             tokio::select! {
@@ -130,9 +134,11 @@ impl Supervision {
                     }
                     let latest = catalog.borrow_and_update().clone();
                     // Another process has replaced this one, which is about to exit.
-                    if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
+                    let me = latest.member(self.shared.me);
+                    if me.is_some_and(|me| me.incarnation > self.control.started().incarnation) {
                         return;
                     }
+
                     if let Some(net) = &self.shared.net {
                         net.set_relays(latest.relays(self.shared.me));
                     }
@@ -168,9 +174,10 @@ impl Supervision {
             tracing::info!("{change}");
         }
         for event in cluster_events(self.shared.me, &before, catalog) {
-            match event.is_bad() {
-                true => tracing::warn!("{event}"),
-                false => tracing::info!("{event}"),
+            if event.is_bad() {
+                tracing::warn!("{event}");
+            } else {
+                tracing::info!("{event}");
             }
         }
     }
@@ -191,6 +198,7 @@ impl Supervision {
         if !latest.is_me {
             return self.handle(Input::NotLeading);
         }
+
         let control = self.control.clone();
         let back = self.back.clone();
         self.under_way.spawn(async move {
@@ -228,18 +236,23 @@ impl Supervision {
         let now = self.shared.clock.now();
         self.warn_if_stalled(now.mono_us);
         let memory = self.memory.measure(&self.shared);
+
+        // An operator may have declared this node's wall clock correct.
         let is_vouched = self.shared.time.is_vouched();
         if is_vouched {
             self.machine.trust_clock(now);
         }
         self.machine.note_partition_time(self.shared.time.partition_time());
+
         self.machine.handle(now, Input::Voters(self.control.voters()), &mut self.effects);
         self.machine.beacon(now, memory, &mut self.effects);
         self.control.avoid_leading(self.machine.avoids_leading());
+
         self.shared.time.set(self.machine.offset(), self.machine.clocks(now));
         if is_vouched {
             self.shared.time.end_vouching();
         }
+
         self.shared.memory.store(Arc::new(self.machine.memory().clone()));
         self.machine.report(now, &self.shared.outages(self.machine.catalog()), &mut self.effects);
         self.shared.observed.store(Arc::new(self.machine.observe(now)));
@@ -297,6 +310,7 @@ impl Supervision {
         }
     }
 
+    /// Spawns a call of the control group, and feeds its result back to the state machine.
     fn carry_out<F>(&mut self, what: impl FnOnce(Arc<Control>) -> F)
     where
         F: Future<Output = Input> + Send + 'static,

@@ -1,4 +1,5 @@
-//! The runtimes for a node's tasks, and for its client connections (`Lanes`).
+//! Builds the tokio runtimes for a node's tasks and for its client connections, and the threads that drive
+//! them.
 
 use std::{panic::resume_unwind, thread};
 
@@ -21,8 +22,8 @@ pub fn runtime() -> Result<Runtime> {
     with_threads(cores().div_ceil(2))
 }
 
-/// A single thread runs its tasks strictly in the order of their wake-ups, so that the output of several
-/// shares a packet.
+/// Creates a runtime with this many threads. A single thread runs its tasks strictly in the order of their
+/// wake-ups, so that the output of several shares a packet.
 pub(super) fn with_threads(threads: usize) -> Result<Runtime> {
     let mut builder = if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     builder

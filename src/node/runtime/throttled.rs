@@ -69,6 +69,7 @@ impl Share {
     }
 }
 
+/// The thread's loop: runs tasks until the quota is used or the queue is empty, and then pauses.
 fn work(tasks: &Receiver<Task>, share: Share) {
     let mut charged = thread_cpu_time();
     while let Ok(first) = tasks.recv() {
@@ -82,6 +83,7 @@ fn work(tasks: &Receiver<Task>, share: Share) {
                 break;
             }
         }
+
         charged += used;
         thread::sleep(share.pause_after(used));
     }

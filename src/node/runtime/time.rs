@@ -1,4 +1,8 @@
 //! Cluster time on this node (protocol rules 55 and 56): reading it, logging its state, and resetting it.
+//!
+//! Rows expire and windows move by *cluster time*, the time of day on which most nodes' clocks agree, so that
+//! one wrong clock does no harm. A node keeps it as an offset from its monotonic clock. *Partition time* is
+//! cluster time as carried by the entries of a partition. Only an operator can set that back.
 
 use std::{
     collections::BTreeMap,
@@ -95,10 +99,12 @@ impl Grid {
     /// clocks agrees, this node's wall clock first becomes cluster time, unless it is ahead of a known
     /// cluster time.
     pub async fn reset_time(&self) -> Result<Timestamp> {
+        // Declare the wall clock correct, and wait until the supervision task has acted on that.
         let is_vouched = &self.inner.shared.time.is_vouched;
         is_vouched.send_replace(true);
         let taken = is_vouched.subscribe().wait_for(|is_vouched| !is_vouched).await.map(drop);
         taken.map_err(|_| Error::shutting_down())?;
+
         self.propose(Command::ResetTime).await?;
         self.cluster_time().known()
     }
@@ -113,11 +119,9 @@ pub(super) async fn watch(grid: Grid) {
     loop {
         ticks.tick().await;
         let latest = grid.accounts().await.iter().map(|account| account.time).max();
-        grid.inner
-            .shared
-            .time
-            .partition_time
-            .store(latest.unwrap_or(Timestamp::UNKNOWN).0, Ordering::Relaxed);
+        let latest = latest.unwrap_or(Timestamp::UNKNOWN);
+        grid.inner.shared.time.partition_time.store(latest.0, Ordering::Relaxed);
+
         if let Some(&status) = grid.clocks().get(&grid.me()) {
             log_status(std::mem::replace(&mut logged, status), status);
         }
@@ -135,6 +139,7 @@ fn log_status(before: ClockStatus, status: ClockStatus) {
         (None, Some(_)) => tracing::info!("this node knows the time now"),
         _ => {}
     }
+
     match (before.wrong_by_ms(), status.wrong_by_ms()) {
         (None, Some(ms)) => tracing::warn!(
             "the clock of this machine is {} {} cluster time, and is not used: correct it",
@@ -144,6 +149,7 @@ fn log_status(before: ClockStatus, status: ClockStatus) {
         (Some(_), None) => tracing::info!("the clock of this machine agrees with cluster time again"),
         _ => {}
     }
+
     if let (None, Some(ms)) = (before.partitions_ahead_ms, status.partitions_ahead_ms) {
         tracing::warn!(
             "partition time is {} ahead of the clock: rows expire late, and windows read empty; if the clock \

@@ -48,18 +48,22 @@ impl TokenRequest {
                 .hint("run this on the node's machine, as the user that runs the node")
         };
         request.write(data_dir).map_err(refuse)?;
+
         while Duration::from_micros(clock.mono_us()) < TIMEOUT {
             tokio::time::sleep(POLL).await;
             if let Some(answer) = take(&data_dir.join(ANSWER)).map_err(refuse)? {
                 let answer = serde_json::from_slice::<Result<String>>(&answer);
                 return answer.map_err(|error| refuse(error.into()))??.parse();
             }
+            // Withdraw an expired request. If the file is gone, the node has taken it, and its answer may
+            // still come.
             if clock.now().wall > request.expires_at
                 && take(&data_dir.join(REQUEST)).map_err(refuse)?.is_some()
             {
                 break;
             }
         }
+
         Err(Error::unavailable(format!(
             "no node with the data directory `{}` has answered",
             data_dir.display()
@@ -97,6 +101,7 @@ impl Grid {
             let Some(request) = self.next_token_request(data_dir.join(REQUEST)).await else { continue };
             let answer = self.issue_token(&request.user).await.map(|token| token.reveal());
             audit(request, answer.clone().err()).await;
+
             let data_dir = data_dir.clone();
             let write = move || write_atomically(&data_dir, ANSWER, &serde_json::to_vec(&answer)?);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {

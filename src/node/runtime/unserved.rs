@@ -1,4 +1,8 @@
-//! Tells an outage of a partition from the short pause of a hand-over, during which requests only wait.
+//! Distinguishes an outage of a partition from the short pause of a handover, during which requests only
+//! wait.
+//!
+//! In both cases this node is the partition's primary but cannot serve it. Health reports should not count a
+//! planned handover as unavailability, so it gets a grace period.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A node's periodic tasks.
+//! A node's housekeeping tasks, which run for as long as it does: the timers of the workers, the memory limit
+//! of subscribers, and the cleanup once a second.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -55,11 +56,14 @@ pub(super) async fn every_second(grid: Grid) {
         grid.expire_uploads();
         shared.processors.instances.sweep(&grid.view());
         shared.budget.sweep();
+
         report_models(&grid);
         let catalog = grid.catalog();
+        // Measuring the definitions takes time in proportion to them, so it is done once per catalog version.
         if measured.replace(catalog.version) != Some(catalog.version) {
             shared.budget.report(MemoryOwner::Definitions, definition_bytes(&catalog));
         }
+
         grid.inner.backups.expire(grid.mono_us());
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);

@@ -1,4 +1,5 @@
-//! User management.
+//! Adds users and rotates their access tokens. A token is generated here and returned once: the catalog
+//! stores only its digest.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -38,10 +39,9 @@ impl Grid {
             if self.catalog().has_users() {
                 return Ok(());
             }
-            match self
-                .change_access(Command::add_user(FIRST_ADMINISTRATOR, [Grant::All].into(), token.digest()))
-                .await
-            {
+
+            let command = Command::add_user(FIRST_ADMINISTRATOR, [Grant::All].into(), token.digest());
+            match self.change_access(command).await {
                 // Another node was faster.
                 Err(_) if self.catalog().has_users() => Ok(()),
                 added => added.map(drop),

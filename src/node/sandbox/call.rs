@@ -1,4 +1,9 @@
-//! One call of a processor, run in slices of fuel.
+//! One call of an entry processor, a user's WebAssembly module that reads and changes one row.
+//!
+//! The interpreter meters work in *fuel*, about one unit for each instruction. [`Call::run`] runs for one
+//! slice of fuel and then returns a [`Step`], so that a long call does not keep its thread from other work. A
+//! call is also suspended when the module asks a model for a score; the caller resumes it with
+//! [`AwaitingScore::answer`]. An *import* is a function of the node that the module calls.
 
 use embergrid_base::row::Scalar;
 use embergrid_core::partition::{ProcessorOutput, ProcessorTask};
@@ -12,7 +17,7 @@ use super::{
     msgpack,
 };
 
-/// A call that can go on.
+/// A call that is ready to run its next slice.
 pub struct Call {
     execution: Execution,
     next: Continuation,
@@ -30,7 +35,7 @@ pub enum Step {
     Done(Result<ProcessorOutput>, Option<Box<Instance>>),
     /// It has used up the slice.
     Yielded(Box<Call>),
-    /// It asks a model.
+    /// It waits for a model to compute this score.
     Score(ScoreRequest, Box<AwaitingScore>),
 }
 
@@ -83,9 +88,11 @@ impl Call {
             return execution
                 .trap(error.hint("look for an endless loop, or split the work over several calls"));
         }
+
         let fuel = (slice + next.fuel()).min(execution.fuel_left);
         let result = execution.resume(next, fuel);
         execution.fuel_left -= fuel - execution.instance.store.get_fuel().unwrap_or(0);
+
         match result {
             Ok(TypedResumableCall::Finished(())) => execution.finish(),
             Ok(TypedResumableCall::OutOfFuel(suspended)) => {
@@ -133,12 +140,15 @@ impl Execution {
                 }
             },
         };
+
+        // Hand the result to the module in the type that the import declares. Some imports return nothing.
         let typed =
             |kind: &ValType| if *kind == ValType::I64 { Val::I64(result) } else { Val::I32(result as i32) };
         let result = import.host_func().ty(&*store).results().first().map(typed);
         import.resume(store, result.as_slice())
     }
 
+    /// Handles an import that has stopped the module instead of returning to it.
     fn interrupted(mut self, import: TypedResumableCallHostTrap<()>) -> Step {
         match self.instance.store.data_mut().interrupt.take() {
             Some(Interrupt::Deferred { call, fuel }) => {

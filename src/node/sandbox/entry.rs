@@ -1,4 +1,9 @@
-//! The entry that a call works on: its row, and the changes that the call has made so far.
+//! The entry that a call of a processor works on: its row, and the changes that the call has made so far.
+//!
+//! A processor is a user's WebAssembly module. The methods of [`Entry`] implement the functions that it
+//! imports, and exchange values with it as MessagePack. A `get_*` method leaves its value in a buffer, which
+//! the module then copies with `read_result`. Changes are only collected here: the partition applies them
+//! after the call has ended.
 
 use std::{mem, sync::Arc};
 
@@ -16,13 +21,13 @@ use rmpv::ValueRef;
 
 use super::msgpack;
 
-/// A column takes as long to handle as so many bytes.
+/// For the fuel that an import is charged, each column counts as this many bytes.
 const COLUMN_WEIGHT: usize = 16;
 
 /// The state of one call outside of the module's memory.
 pub(super) struct Entry {
     pub(super) task: Box<ProcessorTask>,
-    /// A row that it writes may lack values until the call ends.
+    /// The changes and the reply so far. A written row may lack values until the call ends.
     output: ProcessorOutput,
     /// The MessagePack value of the last `get_*`.
     pub(super) result: Vec<u8>,
@@ -74,9 +79,11 @@ impl Entry {
             self.result = msgpack::encode(&self.row().map_or(ValueRef::Nil, ValueRef::Binary));
             return Ok(());
         };
+
         let columns = columns(schema, names)?;
         let row = read(schema, self.row())?;
         let stored = read(schema, self.stored())?;
+
         let member = |at: usize| {
             let source = if at < schema.data_columns() { row } else { stored };
             (schema.columns()[at].name.as_str(), source.map_or(Scalar::Null, |row| row.value(at)))
@@ -93,6 +100,7 @@ impl Entry {
             let name = |at: usize| schema.columns()[at].name.as_str();
             let wanted =
                 if names.is_empty() { features.keys().copied().collect() } else { columns(schema, names)? };
+
             if let Some(other) = wanted.iter().find(|at| !features.contains_key(at)) {
                 return Err(Error::invalid(format!(
                     "the column `{}` is not a rolling feature",
@@ -131,24 +139,29 @@ impl Entry {
         let before = read(schema, self.row())?;
         let mut builder = Builder::new(schema);
         let mut is_set = vec![false; schema.data_columns()];
+
         for (name, value) in msgpack::members(columns)? {
             let at = schema.require(name)?;
             let is_set = is_set.get_mut(at).ok_or_else(|| {
                 Error::invalid(format!("the grid fills the column `{name}`, and processors cannot set it"))
                     .hint("leave it out; in Rust, mark its field with `#[serde(skip_serializing)]`")
             })?;
-            // A time that is written back must not be taken for one in the wrong unit.
-            *is_set = !matches!(before.map(|row| row.value(at)), Some(Scalar::Timestamp(old)) if *value == old.0.into());
+            // A timestamp that is written back unchanged counts as not set. Otherwise the check for a wrong
+            // unit could refuse a value that the row already has.
+            let old_value = before.map(|row| row.value(at));
+            *is_set = !matches!(old_value, Some(Scalar::Timestamp(old)) if *value == old.0.into());
             if *is_set {
                 msgpack::set_column(&mut builder, at, value)?;
             }
         }
+
         for at in (0..schema.data_columns()).filter(|at| !is_set[*at]) {
             let kept = before.map_or_else(|| self.initial_value(schema, at), |row| row.value(at));
             if !kept.is_null() {
                 builder.set(at, kept)?;
             }
         }
+
         let after = builder.finish_partial()?;
         match before {
             // A processor reads a missing value as null, and may write that back.
@@ -157,13 +170,21 @@ impl Entry {
         }
     }
 
+    /// The value of a column that the processor has not set in a new row: the key's affinity for the affinity
+    /// column, and null for all others.
     fn initial_value(&self, schema: &Schema, column: usize) -> Scalar<'_> {
-        let affinity = self.task.key.affinity().filter(|_| schema.affinity() == Some(column));
+        let affinity = self.task.key.affinity();
+        if schema.affinity() != Some(column) {
+            return Scalar::Null;
+        }
         let Some(text) = affinity.and_then(|affinity| str::from_utf8(affinity).ok()) else {
             return Scalar::Null;
         };
-        let number = text.parse().ok().filter(|_| schema.columns()[column].kind != Kind::Str);
-        number.map_or(Scalar::Str(text), Scalar::I64)
+
+        match text.parse::<i64>() {
+            Ok(number) if schema.columns()[column].kind != Kind::Str => Scalar::I64(number),
+            _ => Scalar::Str(text),
+        }
     }
 
     pub(super) fn remove_row(&mut self) {
@@ -190,7 +211,10 @@ impl Entry {
 
     /// Ends the call. A written row is checked like a client's.
     pub(super) fn finish(self) -> Result<ProcessorOutput> {
-        self.refusal.map_or(Ok(()), Err)?;
+        if let Some(refusal) = self.refusal {
+            return Err(refusal);
+        }
+
         if let (RowEdit::Write(value), Some(schema)) = (&self.output.edit, self.task.map.map.schema()) {
             let row = RowRef::trusted(schema, value)?;
             row::check(schema, row, Writer::Client)?;
@@ -213,6 +237,7 @@ fn columns(schema: &Schema, names: &[u8]) -> Result<Vec<usize>> {
     let ValueRef::Array(names) = msgpack::decode(names)? else {
         return Err(Error::invalid("expected an array with the names of columns"));
     };
+
     let mut columns =
         names.iter().map(|name| schema.require(msgpack::text(name)?)).collect::<Result<Vec<_>>>()?;
     let mut is_named = vec![false; schema.columns().len()];

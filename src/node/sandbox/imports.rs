@@ -1,7 +1,9 @@
-//! The functions that a module may import.
+//! The functions of the node that an entry processor, a user's WebAssembly module, may import.
 //!
-//! Each takes fuel by the bytes that it handles, before it does. If the slice has too little, the call is
-//! suspended first.
+//! Every import goes through [`ImportCall::run`]. It first charges fuel, the interpreter's unit of work, in
+//! proportion to the bytes that the import will handle. If the current slice of fuel has too little left, the
+//! call is suspended, and the import runs when it resumes. An import that cannot return at once stores an
+//! [`Interrupt`] in the [`Host`], and stops the interpreter with a trap.
 
 use embergrid_base::row::MAX_ROW_BYTES;
 use embergrid_types::{Error, Result, visible};
@@ -88,9 +90,11 @@ impl From<Error> for Interrupt {
     }
 }
 
+/// Defines all imports, grouped by their signatures.
 pub(super) fn linker(engine: &Engine) -> std::result::Result<Linker<Host>, wasmi::Error> {
     use Import::*;
     type Guest<'a> = Caller<'a, Host>;
+
     let mut linker = Linker::new(engine);
     let length = |bytes: i64| bytes as u32;
     for (name, import) in [("get_key", GetKey), ("get_argument", GetArgument)] {
@@ -113,12 +117,14 @@ pub(super) fn linker(engine: &Engine) -> std::result::Result<Linker<Host>, wasmi
             enter(guest, import, at, len).map(drop)
         })?;
     }
+
     linker.func_wrap(IMPORT_MODULE, "get_time", |guest: Guest<'_>| enter(guest, GetTime, 0, 0))?;
     linker
         .func_wrap(IMPORT_MODULE, "remove_row", |guest: Guest<'_>| enter(guest, RemoveRow, 0, 0).map(drop))?;
     Ok(linker)
 }
 
+/// Runs an import on `len` bytes at the address `at`. An interrupt is left in the host, and becomes a trap.
 fn enter(
     mut guest: Caller<'_, Host>,
     import: Import,
@@ -140,15 +146,19 @@ impl ImportCall {
         let mut store = store.as_context_mut();
         let too_early = || Error::invalid("imports can be called only from `process`");
         let (memory, entry) = store.data().memory.zip(store.data().entry.as_ref()).ok_or_else(too_early)?;
+
         let fuel = self.fuel(entry)?;
         let left = store.get_fuel().ok().and_then(|left| left.checked_sub(fuel));
         left.and_then(|left| store.set_fuel(left).ok()).ok_or(Interrupt::Deferred { call: self, fuel })?;
+
         let (memory, host) = memory.data_and_store_mut(store);
         let bytes = memory.get_mut(self.at as usize..).and_then(|rest| rest.get_mut(..self.len as usize));
         let outside = || {
             Error::invalid(format!("{} bytes at the address {} are outside of its memory", self.len, self.at))
         };
         let bytes = bytes.ok_or_else(outside)?;
+
+        // Decoding takes much more memory than the encoded bytes. Reserve it until the import has run.
         let decoded =
             (bytes.len() > SMALL_INPUT_BYTES && self.import.decodes()).then(|| host.limiter.held.sibling());
         if let Some(memory) = &decoded {

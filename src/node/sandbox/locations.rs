@@ -1,4 +1,4 @@
-//! The location of a trap, by instrumentation.
+//! Finds the function in which a user's WebAssembly module has trapped, so that the error can name it.
 //!
 //! wasmi keeps no backtrace. So a module gets one more global, into which each function stores its index when
 //! it is entered and after each of its calls. The global comes last, so no index of the module changes. The
@@ -51,12 +51,8 @@ impl FunctionNames {
         let KnownCustom::Name(subsections) = section.as_known() else { return };
         for subsection in subsections.map_while(Result::ok) {
             if let Name::Function(names) = subsection {
-                self.0.extend(
-                    names
-                        .into_iter()
-                        .map_while(Result::ok)
-                        .map(|it| (it.index, format!("{:.1000}", it.name))),
-                );
+                let names = names.into_iter().map_while(Result::ok);
+                self.0.extend(names.map(|naming| (naming.index, format!("{:.1000}", naming.name))));
             }
         }
     }
@@ -76,14 +72,17 @@ impl Instrumented {
                 Payload::CustomSection(section) => out.names.read(section),
                 _ => {}
             }
+
             match payload.as_section().map(|(id, range)| (id, &module[range])) {
                 Some((GLOBAL_SECTION, globals)) => {
                     global = Some(out.extend_section(GLOBAL_SECTION, globals, &GLOBAL)?)
                 }
                 Some((EXPORT_SECTION, exports)) => {
-                    // The place of the global section is just before this one.
-                    let index =
-                        global.map_or_else(|| out.extend_section(GLOBAL_SECTION, &[0], &GLOBAL), Ok)?;
+                    // A module without globals gets a new global section, which belongs just before this one.
+                    let index = match global {
+                        Some(index) => index,
+                        None => out.extend_section(GLOBAL_SECTION, &[0], &GLOBAL)?,
+                    };
                     out.extend_section(EXPORT_SECTION, exports, &export(index))?;
                 }
                 Some((CODE_SECTION, code)) => out.push_code(code, functions, global.unwrap_or(0))?,
@@ -128,6 +127,7 @@ fn with_markers(code: &[u8], body: &FunctionBody<'_>, marker: &[u8]) -> wasmpars
             cuts.push(operators.original_position());
         }
     }
+
     cuts.push(body.range().end);
     Ok(Vec::from_iter(cuts.windows(2).map(|cut| &code[cut[0]..cut[1]])).join(marker))
 }

@@ -1,4 +1,6 @@
-//! Limits on the memory of an instance, and its reservation in the node's budget.
+//! Limits on the memory of a WebAssembly instance, and its reservation in the node's budget.
+//!
+//! wasmi asks the [`Limiter`] before it grows the instance's linear memory or its table.
 
 use embergrid_types::{Error, Result};
 use wasmi::{ResourceLimiter, errors::LimiterError};
@@ -35,6 +37,7 @@ impl Limiter {
             ))
             .hint("allocate less, or reduce the module's initial memory"));
         }
+
         self.held.grow_to(bytes + OVERHEAD_BYTES)
     }
 

@@ -1,5 +1,8 @@
 //! The WebAssembly sandbox of entry processors, on the interpreter wasmi.
 //!
+//! An entry processor is a user's module that reads and changes one row. Its code is not trusted, so its
+//! memory and its work are limited. Work is metered in *fuel*.
+//!
 //! A [`Module`] is compiled once. An [`Instance`] of it runs one [`Call`] at a time, in slices of fuel, on
 //! whichever thread continues it. A call changes nothing outside of itself: the partition applies its output.
 //! `docs/reference/processors.md` specifies the interface.

@@ -1,4 +1,9 @@
-//! Modules, and their instances.
+//! Validates, compiles and instantiates the WebAssembly modules of entry processors.
+//!
+//! An entry processor is a user's code that reads and changes one row, so its module is not trusted.
+//! [`Module::compile`] reserves memory first, checks the imports and exports, and instruments the code so
+//! that a trap can name its function. An [`Instance`] has a linear memory of its own, and serves one call at
+//! a time.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -20,7 +25,7 @@ const PROCESS: &str = "process";
 const MEMORY: &str = "memory";
 /// The optional export that runs once for each instance, as in WASI's reactor model.
 const INITIALIZE: &str = "_initialize";
-/// Its fuel, which is small because it cannot be suspended.
+/// The fuel (about one unit per instruction) of `_initialize`. It is small because that cannot be suspended.
 const INITIALIZE_FUEL: u64 = MAX_FUEL / 10;
 /// The largest element section, which each instance copies.
 const MAX_ELEMENT_BYTES: usize = 32 << 10;
@@ -28,7 +33,8 @@ const MAX_ELEMENT_BYTES: usize = 32 << 10;
 const MAX_STACK_BYTES: usize = 256 << 10;
 /// An instance whose memory has grown by more is not reused. So a module need not free what it allocates.
 const MAX_REUSED_GROWTH_BYTES: usize = 2 << 20;
-const BUILD: &str = "build it with `cargo build --release --target wasm32-unknown-unknown`, as a `cdylib` that uses `export!` of the crate `embergrid-guest`";
+const BUILD: &str = "build it with `cargo build --release --target wasm32-unknown-unknown`, as a `cdylib` \
+                     that uses `export!` of the crate `embergrid-guest`";
 
 /// A validated and compiled module. Each has an engine of its own, because an engine never frees code.
 pub struct Module {
@@ -50,16 +56,19 @@ impl Module {
         if !bytes.starts_with(MAGIC) {
             return Err(Error::invalid("the file is not a binary WebAssembly module").hint(BUILD));
         }
+
         let memory = reserve(footprint::of_module(bytes).map_err(malformed)?);
         let memory = Arc::new(memory.map_err(|error| error.within("the compiled module"))?);
+
         let engine = engine();
         wasmi::Module::validate(&engine, bytes).map_err(malformed)?;
         check_interface(bytes)?;
+
         let Instrumented { bytes, names } = Instrumented::new(bytes).map_err(malformed)?;
         let module = wasmi::Module::new(&engine, bytes).map_err(malformed)?;
         for name in [PROCESS, INITIALIZE] {
-            let is_nullary = |it: ExternType| {
-                it.func().is_some_and(|it| it.params().is_empty() && it.results().is_empty())
+            let is_nullary = |export: ExternType| {
+                export.func().is_some_and(|func| func.params().is_empty() && func.results().is_empty())
             };
             if !module.get_export(name).is_none_or(is_nullary) {
                 return Err(Error::invalid(format!(
@@ -67,6 +76,7 @@ impl Module {
                 )));
             }
         }
+
         Ok(Module {
             module,
             linker: imports::linker(&engine).map_err(malformed)?,
@@ -89,6 +99,7 @@ impl Module {
                 .unwrap_or_else(|| Error::invalid(error.to_string()))
                 .within("the module cannot be instantiated")
         })?;
+
         let checked = || Error::internal("an export of the module is gone");
         let memory = exports.get_memory(&store, MEMORY).ok_or_else(checked)?;
         Ok(Box::new(Instance {
@@ -128,8 +139,8 @@ fn malformed(error: impl Display) -> Error {
         .hint("if the file is complete, build it for WebAssembly 2.0 without SIMD and multi-value")
 }
 
-/// Checks the origin of the imports, that the exports are there, and the limits that wasmi has no setting
-/// for.
+/// Checks that the module imports only the node's functions, has the required exports, and keeps the limits
+/// that wasmi has no setting for.
 fn check_interface(bytes: &[u8]) -> Result<()> {
     let mut missing = vec![(PROCESS, ExternalKind::Func), (MEMORY, ExternalKind::Memory)];
     for payload in Parser::new(0).parse_all(bytes) {
@@ -142,16 +153,16 @@ fn check_interface(bytes: &[u8]) -> Result<()> {
                     let name = shown_name(import.name);
                     let module = shown_name(import.module);
                     return Err(Error::invalid(format!(
-                        "the module imports `{name}` from `{module}`, but a processor has only the functions of `{IMPORT_MODULE}`"
+                        "the module imports `{name}` from `{module}`, but a processor has only the functions \
+                         of `{IMPORT_MODULE}`"
                     ))
                     .hint(BUILD));
                 }
             }
             Payload::ExportSection(exports) => {
-                exports
-                    .into_iter()
-                    .flatten()
-                    .for_each(|it| missing.retain(|wanted| *wanted != (it.name, it.kind)));
+                for export in exports.into_iter().flatten() {
+                    missing.retain(|wanted| *wanted != (export.name, export.kind));
+                }
             }
             Payload::ElementSection(elements) if elements.range().len() > MAX_ELEMENT_BYTES => {
                 return Err(Error::invalid(format!(
@@ -165,9 +176,11 @@ fn check_interface(bytes: &[u8]) -> Result<()> {
             _ => {}
         }
     }
-    missing.first().map_or(Ok(()), |(name, _)| {
-        Err(Error::invalid(format!("the module does not export `{name}`")).hint(BUILD))
-    })
+
+    match missing.first() {
+        Some((name, _)) => Err(Error::invalid(format!("the module does not export `{name}`")).hint(BUILD)),
+        None => Ok(()),
+    }
 }
 
 /// A module with its memory, between calls.
@@ -186,6 +199,7 @@ impl Instance {
         self.names.describe(self.current_function.get(&self.store).i32().unwrap_or_default().cast_unsigned())
     }
 
+    /// Whether its memory has grown too much for it to be reused.
     pub(super) fn has_grown(&self) -> bool {
         let bytes = self.store.data().memory.map_or(0, |memory| memory.data_size(&self.store));
         bytes > self.initial_bytes + MAX_REUSED_GROWTH_BYTES

@@ -1,5 +1,7 @@
-//! MessagePack, in which all values enter and leave a module. Unlike JSON, it is cheap to parse in an
-//! interpreter.
+//! Converts between MessagePack and the grid's scalars, columns and JSON.
+//!
+//! All values enter and leave an entry processor, a user's WebAssembly module, as MessagePack. Unlike JSON,
+//! it is cheap to parse in an interpreter. In error messages, "it" is the processor.
 
 use embergrid_base::row::{Builder, Kind, Scalar, set_json};
 use embergrid_types::{Error, Result};
@@ -98,9 +100,12 @@ pub(super) fn set_column(builder: &mut Builder<'_>, at: usize, value: &ValueRef<
         ))
         .hint("pass the bytes themselves: binary, or an array of numbers"));
     }
-    if let Some(bytes) = (column.kind == Kind::Bytes).then(|| bytes(value)).flatten() {
+    if column.kind == Kind::Bytes
+        && let Some(bytes) = bytes(value)
+    {
         return builder.set(at, Scalar::Bytes(&bytes));
     }
+
     match to_scalar(value) {
         Some(scalar) => builder.set(at, scalar),
         // A vector, a large integer, or something that no column holds.
@@ -128,6 +133,7 @@ pub(super) fn from_json(text: &str) -> Result<Vec<u8>> {
             ),
         }
     }
+
     let json = if text.is_empty() { Ok(Json::Null) } else { serde_json::from_str(text) };
     json.map(|json| encode(&convert(&json)))
         .map_err(|error| Error::invalid(format!("the argument cannot be read: {error}")))

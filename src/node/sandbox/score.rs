@@ -1,4 +1,7 @@
-//! A processor's request for a score.
+//! The request with which an entry processor, a user's WebAssembly module, asks a model for a score.
+//!
+//! The processor passes named features, but the scoring code reads packed rows. So [`ScoreRequest::prepare`]
+//! infers a schema from the given values, and packs them into a row of it.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +53,7 @@ impl ScoreRequest {
     pub fn prepare(&self, model: &ModelVersion) -> Result<(Compiled, Schema, Vec<u8>)> {
         let features = msgpack::decode(&self.features)?;
         let values: BTreeMap<_, _> = msgpack::members(&features)?.into_iter().collect();
+
         let mut columns = BTreeMap::new();
         for input in &model.inputs {
             for (at, name) in input.features.iter().enumerate() {
@@ -62,12 +66,16 @@ impl ScoreRequest {
                 columns.insert(name, Column::new(name, kind).nullable());
             }
         }
+
         let schema = Schema::new(SchemaId(0), columns.into_values().collect())?;
         let mut row = Builder::new(&schema);
         for (name, value) in values {
-            schema.column(name).map_or(Ok(()), |at| msgpack::set_column(&mut row, at, value))?;
+            if let Some(column) = schema.column(name) {
+                msgpack::set_column(&mut row, column, value)?;
+            }
         }
         let row = row.finish()?;
+
         let mut plan = Compiled::unbound(&schema, model)?;
         let location = Quantity::select(&self.output, model)
             .and_then(|quantity| quantity.locate(model))
@@ -77,13 +85,16 @@ impl ScoreRequest {
     }
 }
 
+/// Describes the type of a value, from which the type of its column is inferred.
 fn observe(value: &ValueRef<'_>) -> Observed {
     let mut observed = Observed::default();
     match (value, msgpack::to_scalar(value)) {
         (ValueRef::Array(elements), _) => observed.add(Kind::Vector(elements.len() as u32)),
         (_, Some(Scalar::I64(integer))) => observed.add_integer(integer),
         (_, scalar) => {
-            scalar.and_then(|scalar| scalar.kind()).into_iter().for_each(|kind| observed.add(kind))
+            if let Some(kind) = scalar.and_then(|scalar| scalar.kind()) {
+                observed.add(kind);
+            }
         }
     }
     observed

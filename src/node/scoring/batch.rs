@@ -1,4 +1,9 @@
-//! Batches: rows that wait for the same model run through it together.
+//! Batches: rows that wait for the same model run through it together, and share the fixed cost of a run.
+//!
+//! A *binding* says which columns of a map feed a model, and which columns store its outputs.
+//! [`Batch::gather`] copies the features of the rows into one matrix for each input. [`Batch::run`] lends
+//! these to the model as tensors, and picks each row's scores from the outputs. A row that fails gets its own
+//! error, and does not fail the others.
 
 use std::{ops::Range, sync::Arc};
 
@@ -26,7 +31,9 @@ pub fn score_rows<'a>(
     let model = models.require(&binding.model.load_key)?;
     let batch = Batch::gather(binding.clone(), model, rows.enumerate(), |at, error| results[at] = Err(error));
     if batch.rows() > 0 {
-        batch.run().into_iter().for_each(|(at, scores)| results[at] = scores);
+        for (index, scores) in batch.run() {
+            results[index] = scores;
+        }
     }
     Ok(results)
 }
@@ -60,6 +67,7 @@ impl<T> Batch<T> {
                 Err(error) => refuse(tag, error),
             }
         }
+
         let mut features = Features::new(&binding);
         let mut errors = binding.gather_all(&rows, &mut features);
         if !errors.is_empty() {
@@ -114,9 +122,11 @@ pub(super) fn run(
         let model = format!("model {}@{}", binding.model.name, binding.model.version);
         if binding.is_bound() { format!("{model} of binding {}", binding.name) } else { model }
     };
+
     let views = Views::new(&loaded.model, binding, features, rows.clone());
     let inputs = views.tensors();
     let outputs = loaded.model.run_borrowed(&inputs).map_err(|error| Error::from(error).within(place()))?;
+
     let mut scores = Vec::from_iter(rows.clone().map(|_| Scores::new()));
     for plan in &binding.outputs {
         for (row, scores) in scores.iter_mut().enumerate() {
@@ -180,7 +190,7 @@ fn score(tensor: &CowTensor<'_>, row: usize, rows: usize, plan: &OutputPlan) -> 
     Some(cast(if plan.is_complement { complement(value) } else { value }, plan.kind))
 }
 
-/// The same for a vector of `len` elements.
+/// Like [`score`], for a score that is a vector of `len` elements.
 fn vector(
     tensor: &CowTensor<'_>,
     row: usize,

@@ -1,4 +1,7 @@
-//! Deadlines that fit the measured cost of a model.
+//! Suggests deadlines that fit the measured cost of a model.
+//!
+//! A binding, which scores the rows of a map as they are written, has a `deadline_ms`: the time that a write
+//! waits for its score.
 
 use embergrid_api::resource::binding::MAX_DEADLINE_MS;
 
@@ -16,8 +19,8 @@ pub fn suggested_deadline_ms(row_us: u64) -> u64 {
 pub fn deadline_warning(row_us: u64, deadline_ms: u64) -> Option<String> {
     (row_us > deadline_ms * 500).then(|| {
         format!(
-            "warning: the model takes {:.1} ms for one row, so many writes will miss the deadline of {deadline_ms} ms: set `deadline_ms = {}`, \
-             or `mode = \"async\"`",
+            "warning: the model takes {:.1} ms for one row, so many writes will miss the deadline of \
+             {deadline_ms} ms: set `deadline_ms = {}`, or `mode = \"async\"`",
             row_us as f64 / 1e3,
             suggested_deadline_ms(row_us)
         )

@@ -1,4 +1,7 @@
 //! The trial run of a model that reads texts or images.
+//!
+//! A model is run once to learn the widths of its outputs. These models get an example text or image instead
+//! of a row of zeros. The run also finds a manifest that does not fit the model, before any row is scored.
 
 use embergrid_catalog::InputSignature;
 use embergrid_engine::{Data, Model, Tensor};
@@ -18,6 +21,7 @@ pub(super) fn try_examples(model: &Model, inputs: &[InputSignature]) -> Result<V
                 .hint("set `size` and `crop` under [image] as in training")
         });
     };
+
     let longest = run(&row).map_err(|error| {
         error
             .within("the model fails on a text of `max_tokens` tokens")
@@ -29,6 +33,7 @@ pub(super) fn try_examples(model: &Model, inputs: &[InputSignature]) -> Result<V
             .within("the model fails on a short text")
             .hint("texts are not padded: export the model with a dynamic axis for the sequence")
     })?;
+
     match longest.iter().zip(&shortest).position(|(long, short)| long.data.len() != short.data.len()) {
         None => Ok(longest),
         Some(at) => Err(Error::invalid(format!(

@@ -1,4 +1,10 @@
-//! Explains one score of a binding, by the best method that its model allows.
+//! Explains a score: computes how much each feature of a row has contributed to it (its Shapley value).
+//!
+//! The method is the best one that the model allows. Tree ensembles use TreeSHAP, and linear models a closed
+//! form; both explain the *margin*, the raw output before it becomes a probability. For any other model the
+//! values are estimated, by scoring mixes of the row and of reference rows that were deployed with the model.
+//!
+//! A *binding* says which columns of a map feed a model, and which columns store its outputs.
 
 use std::sync::Arc;
 
@@ -52,6 +58,7 @@ impl Explainer {
         score: OutputPlan,
     ) -> Result<Self> {
         score.check_explainable(version)?;
+
         let background = || models.background(&binding.model)?.ok_or_else(|| lacks_reference(version));
         let model = models.require(&binding.model.load_key)?;
         let algorithm = match model.model.margin(score.output, score.element).cloned() {
@@ -59,6 +66,7 @@ impl Explainer {
             Some(Margin::Linear(margin)) => Algorithm::Linear { margin, means: background()?.means.concat() },
             None => Algorithm::Permutation(background()?),
         };
+
         let mut binding = binding.clone();
         binding.outputs = vec![OutputPlan { kind: Kind::F64, ..score }];
         let explainer =
@@ -90,12 +98,14 @@ impl Explainer {
         let mut features = Features::new(&self.binding);
         self.binding.gather(row, key, &mut features)?;
         let score = self.scores(&features)?[0];
+
         let numbers = || Vec::from_iter(features.inputs.iter().flat_map(Matrix::numbers));
         let Attribution { base, contributions } = match &self.algorithm {
             Algorithm::Trees(trees) => self.by_feature(&trees.explain(&numbers())),
             Algorithm::Linear { margin, means } => self.by_feature(&margin.explain(&numbers(), means)),
             Algorithm::Permutation(background) => self.estimate(&features, &background.rows)?,
         };
+
         if !contributions.iter().chain([&base, &score]).all(|number| number.is_finite()) {
             return Err(Error::invalid("the score or a contribution is not a finite number")
                 .hint("look for NaN and infinities in the row and in the reference rows"));
@@ -108,7 +118,7 @@ impl Explainer {
         })
     }
 
-    /// Converts the attribution of a margin to input elements.
+    /// Converts the attribution of a margin to input elements into that of the score to features.
     fn by_feature(&self, by_element: &Attribution) -> Attribution {
         // Adding zero turns -0 into 0.
         let signed = |number: f64| self.sign * number + 0.0;
@@ -116,10 +126,13 @@ impl Explainer {
         Attribution { base: signed(by_element.base), contributions: sums.into_iter().map(signed).collect() }
     }
 
+    /// Estimates the contributions by permutation. For each coalition, a set of features, the model scores a
+    /// row that takes these features from `row`, and all others from a reference row.
     fn estimate(&self, row: &Features, references: &Features) -> Result<Attribution> {
         let mut mixed = Features::new(&self.binding);
         let row_bytes = row.max_row_bytes().max(references.max_row_bytes());
         self.check_size(row_bytes)?;
+
         permutation::estimate(
             self.binding.feature_names().count(),
             references.rows,
@@ -132,6 +145,7 @@ impl Explainer {
                             |at| if coalition.contains(at) { (row, 0) } else { (references, reference) };
                         self.binding.mix(source, &mut mixed);
                     }
+
                     // The model's own error may quote a value of the reference row.
                     scores.extend(self.scores(&mixed).map_err(|_| {
                         Error::invalid("the model fails on a mix of this row and a reference row")

@@ -1,4 +1,4 @@
-//! Bisects a failed batch.
+//! Bisects a batch of rows on which a model has failed, to find the rows that are at fault.
 
 use std::ops::Range;
 
@@ -15,6 +15,7 @@ pub(super) fn in_halves<T>(
     if rows.len() < 2 {
         return rows.map(|_| Err(error.clone())).collect();
     }
+
     let middle = rows.start + rows.len() / 2;
     let half = |rows: Range<usize>| match run(rows.clone()) {
         Ok(given) => given.into_iter().map(Ok).collect(),

@@ -21,11 +21,13 @@ impl Signature {
     pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
         if before.rewrite != Rewrite::None {
             return Err(Error::invalid(format!(
-                "version {} has a tokenizer, an image decoder, pooling or an activation, which a bare file does not inherit",
+                "version {} has a tokenizer, an image decoder, pooling or an activation, which a bare file \
+                 does not inherit",
                 before.version
             ))
             .hint("deploy a directory with a manifest"));
         }
+
         // A sole input matches whatever its name, because exporters name it differently.
         let is_only = before.inputs.len() == 1 && model.inputs().len() == 1;
         let inputs = model.inputs().iter().filter_map(|port| {
@@ -40,7 +42,8 @@ impl Signature {
     }
 }
 
-/// `named` are the features as the file names them; empty if it does not.
+/// Describes the input `port` after `old`, the same input in `version`. `named` are the features as the file
+/// names them; empty if it does not.
 fn input(port: &Port, named: &[String], old: &InputSignature, version: u32) -> Result<InputFile> {
     let width = declared_width(port)?.unwrap_or(old.width);
     if named.is_empty() && width != old.width {
@@ -50,20 +53,23 @@ fn input(port: &Port, named: &[String], old: &InputSignature, version: u32) -> R
         ))
         .hint("add a manifest that lists its features; `embergrid init` writes one"));
     }
+
     let known = || old.features.iter().map(String::as_str);
     let column = |name: &String| find_feature(name, known()).map_or(name, |at| &old.features[at]).clone();
     let kind = element_kind(port)?;
+
     // The same width in another shape would give the features another meaning, so several dimensions must
     // stay as they were.
     let is_flat = old.shape.is_empty();
     let shape =
         if is_flat && named.is_empty() && fits(port, &[width]) { vec![width] } else { old.shape.clone() };
+
     Ok(InputFile {
         shape,
         name: port.name.clone(),
         kind,
         features: if named.is_empty() { old.features.clone() } else { named.iter().map(column).collect() },
         null: if matches!(kind, ElementKind::F32 | ElementKind::F64) { old.null } else { NullPolicy::Reject },
-        missing: old.missing.clone().filter(|_| kind == ElementKind::Str),
+        missing: if kind == ElementKind::Str { old.missing.clone() } else { None },
     })
 }

@@ -1,4 +1,7 @@
 //! A loaded model, and the estimate of its cost.
+//!
+//! The estimate decides how many rows go into a batch, and whether a batch is cheap enough to run inline. It
+//! starts from a few trial runs, and then follows the batches that are really scored.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,6 +25,7 @@ const ASSUMED_ROW_COST_NS: u64 = 10_000;
 pub struct Loaded {
     /// The engine's model.
     pub model: Model,
+    /// The moving average of the time for one row.
     row_cost_ns: AtomicU64,
     /// `u64::MAX` until it is measured.
     lowest_row_cost_ns: AtomicU64,
@@ -66,7 +70,8 @@ impl Loaded {
             let start_us = now_us();
             self.model.run(&inputs)?;
             let elapsed_us = now_us() - start_us;
-            (total_us, shortest_us) = (total_us + elapsed_us, shortest_us.min(elapsed_us));
+            total_us += elapsed_us;
+            shortest_us = shortest_us.min(elapsed_us);
             if total_us > TRIALS_US {
                 break;
             }
@@ -104,6 +109,7 @@ impl Loaded {
         let seen = elapsed_us.saturating_mul(1_000) / (rows as u64).max(1);
         self.shortest_run_us.fetch_min(elapsed_us, Ordering::Relaxed);
         let is_first = self.lowest_row_cost_ns.fetch_min(seen, Ordering::Relaxed) == u64::MAX;
+
         let known = if is_first { seen } else { self.row_cost_ns.load(Ordering::Relaxed) };
         // Concurrent updates may overwrite each other, which is acceptable for an estimate.
         self.row_cost_ns.store(known - known / 8 + seen / 8, Ordering::Relaxed);

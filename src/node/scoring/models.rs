@@ -1,4 +1,7 @@
-//! The models that this node holds, ready to run.
+//! The registry of the models that this node has loaded, shared by all threads that score.
+//!
+//! It also holds their reference data: a sample that is deployed with a model, to which explanations and
+//! drift reports compare. Failures to load are kept too, so that a request gets the real reason.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -39,7 +42,11 @@ impl Models {
     /// The load error of a model that is not loaded.
     pub fn failure(&self, key: &LoadKey) -> Option<Error> {
         let failures = self.failures.read().unwrap_or_else(std::sync::PoisonError::into_inner);
-        failures.get(key).filter(|_| self.find(key).is_none()).cloned()
+        let error = failures.get(key)?;
+        if self.find(key).is_some() {
+            return None;
+        }
+        Some(error.clone())
     }
 
     /// The size of all loaded models, in bytes.
@@ -62,7 +69,8 @@ impl Models {
     /// The rows that explanations of a version compare with; `None` if it was deployed without reference
     /// data.
     pub fn background(&self, model: &ModelKey) -> Result<Option<Arc<Background>>> {
-        model.reference.map_or(Ok(None), |digest| Ok(self.reference(digest)?.background.clone()))
+        let Some(digest) = model.reference else { return Ok(None) };
+        Ok(self.reference(digest)?.background.clone())
     }
 
     /// Returns reference data, or the reason why it is unavailable.

@@ -7,10 +7,14 @@ use embergrid_types::{Error, Result};
 /// The index of the column with this name or, failing that, of the only one with the same letters and digits,
 /// ignoring case.
 pub fn find_feature<'a>(name: &str, columns: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
-    columns.clone().position(|column| column == name).or_else(|| {
-        let mut alike = columns.enumerate().filter(|(_, column)| letters(column).eq(letters(name)));
-        alike.next().filter(|_| alike.next().is_none()).map(|(at, _)| at)
-    })
+    if let Some(index) = columns.clone().position(|column| column == name) {
+        return Some(index);
+    }
+
+    let mut alike = columns.enumerate().filter(|(_, column)| letters(column).eq(letters(name)));
+    let (index, _) = alike.next()?;
+    let is_unique = alike.next().is_none();
+    is_unique.then_some(index)
 }
 
 fn letters(name: &str) -> impl Iterator<Item = char> {
@@ -24,11 +28,12 @@ pub fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
     if listed.len() != trained.len() {
         return Ok(());
     }
+
     let indices: HashMap<String, usize> =
         trained.iter().map(|name| letters(name).collect()).zip(1..).collect();
     for ((name, own), at) in listed.iter().zip(trained).zip(1..) {
-        if let Some(index) =
-            indices.get(&letters(name).collect::<String>()).filter(|_| letters(name).ne(letters(own)))
+        if let Some(index) = indices.get(&letters(name).collect::<String>())
+            && letters(name).ne(letters(own))
         {
             return Err(Error::invalid(format!(
                 "`{name}` is feature {at} in the manifest, but feature {index} in the model file"

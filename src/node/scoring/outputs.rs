@@ -1,4 +1,8 @@
-//! The labels and the roles of a model's outputs: from its file, its manifest and one trial run.
+//! Derives the labels and the roles of a model's outputs from its file, its manifest and one trial run.
+//!
+//! Labels name the elements of an output, so that a user can ask for `probabilities.fraud`. The role says
+//! whether an output holds probabilities, a class, a predicted number or something else. Model files do not
+//! state it reliably, so it is inferred from types, names and the values of the trial run.
 
 use std::collections::BTreeSet;
 
@@ -29,11 +33,14 @@ pub(super) fn describe(
         output(port, tensor, named, of_numbers)
     };
     let mut outputs = model.outputs().iter().zip(trial).map(describe).collect::<Result<Vec<_>>>()?;
+
+    // A classifier predicts a class, so its other numbers are not predictions.
     if outputs.iter().any(|output| matches!(output.role, OutputRole::Probabilities | OutputRole::Label)) {
         for output in outputs.iter_mut().filter(|output| output.role == OutputRole::Prediction) {
             output.role = OutputRole::Other;
         }
     }
+
     let has_label = outputs.iter().any(|output| output.role == OutputRole::Label);
     for (output, tensor) in outputs.iter_mut().zip(trial) {
         if output.role == OutputRole::Probabilities && are_margins(&tensor.data, has_label) {
@@ -57,7 +64,8 @@ fn are_margins(scores: &Data, has_label: bool) -> bool {
         || (has_label && scores.len() > 1 && (scores.iter().sum::<f64>() - 1.0).abs() > ROUNDING)
 }
 
-/// `named` are the manifest's labels. `of_numbers` is the role of floats that are not probabilities.
+/// The signature of one output. `named` are the manifest's labels. `of_numbers` is the role of floats that
+/// are not probabilities.
 fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole) -> Result<OutputSignature> {
     let kind = kind(port, trial)?;
     let width = trial.data.len();
@@ -66,6 +74,7 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
     let fits = |labels: usize| labels == width || (is_float && (labels, width) == (2, 1));
     let known = port.labels.as_ref().map(Labels::names).filter(|labels| fits(labels.len()));
     let has_classes = known.is_some() || (width > 1 && port.name.to_lowercase().contains("probabilit"));
+
     let mut labels = match (named, known) {
         ([], known) => known.unwrap_or_else(|| (0..width).map(|at| at.to_string()).collect()),
         ([positive], Some(known)) if width == 1 && known.len() == 2 => {
@@ -80,6 +89,7 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
             )));
         }
     };
+
     let negative_class = (labels.len() > width).then(|| labels.remove(0));
     let role = match is_float {
         true if has_classes || negative_class.is_some() => OutputRole::Probabilities,

@@ -1,4 +1,8 @@
 //! Applies a manifest's `[text]`, `[image]`, `pooling`, `normalize` and `activation` to its model file.
+//!
+//! These steps before and after the model are embedded into its ONNX graph, so that nodes load a single file
+//! that takes raw texts or images. This module translates the manifest's settings into the engine's, and
+//! describes the inputs and outputs of the rewritten graph.
 
 use embergrid_catalog::{
     Activation, ElementKind, Extent, ImageFile, InputFile, Manifest, NullPolicy, OutputFile, Rewrite,
@@ -24,12 +28,14 @@ pub fn rewrite(
     if manifest.rewrite() == Rewrite::None {
         return Ok(None);
     }
+
     let tokenizer = |file: &TextFile| {
         String::from_utf8(read(&file.tokenizer)?).map_err(|_| {
             Error::invalid(format!("`{}` is not UTF-8", file.tokenizer)).hint("name a tokenizer.json")
         })
     };
     let tokenizer = manifest.text.as_ref().map(tokenizer).transpose()?;
+
     let processing = Processing {
         text: manifest.text.as_ref().zip(tokenizer.as_deref()).map(|(file, tokenizer)| text(file, tokenizer)),
         image: manifest.image.as_ref().map(image),
@@ -49,6 +55,7 @@ pub(super) fn inputs(manifest: &Manifest) -> Vec<InputFile> {
         null: NullPolicy::Reject,
         missing: None,
     };
+
     let text = manifest.text.iter().map(|it| input(processing::TEXT, ElementKind::Str, it.features.clone()));
     let image = manifest
         .image
@@ -97,6 +104,7 @@ fn image(file: &ImageFile) -> Image {
     }
 }
 
+/// The step that is appended to this output, if the manifest asks for one.
 fn head(output: &OutputFile) -> Option<Head<'_>> {
     let pooling = output.pooling.map(|pooling| match pooling {
         embergrid_catalog::Pooling::Mean => Pooling::Mean,

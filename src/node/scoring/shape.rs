@@ -1,4 +1,7 @@
-//! The shape that a row has in an input of a model. The first dimension of an input counts the rows.
+//! The shape that a row has in an input of a model.
+//!
+//! The first dimension of an input counts the rows, and the others are the shape of one row. The model's
+//! graph may leave some of these open. They then come from the manifest, or from the number of features.
 
 use embergrid_engine::{Dim, Port};
 use embergrid_types::{Error, Result};
@@ -21,15 +24,19 @@ pub fn declared_width(port: &Port) -> Result<Option<usize>> {
 /// dimension follows from the number of features.
 pub(super) fn row_dims(port: &Port, stated: &[usize], features: usize) -> Result<Vec<usize>> {
     let refuse = |fault: String| {
-        Error::invalid(format!("input `{}` of shape {} {fault}", port.name, port.shape_text()))
-            .hint("give the input the dimensions of one row in the manifest, such as `shape = [16, 3]` for [N, 16, 3]")
+        Error::invalid(format!("input `{}` of shape {} {fault}", port.name, port.shape_text())).hint(
+            "give the input the dimensions of one row in the manifest, such as `shape = [16, 3]` for \
+             [N, 16, 3]",
+        )
     };
+
     if !stated.is_empty() {
         if !fits(port, stated) {
             return Err(refuse(format!("cannot take rows of shape {stated:?}")));
         }
         return width_of(port, stated.iter().copied()).map(|_| stated.to_vec());
     }
+
     let fixed = width_of(port, declared_dims(port).flatten())?.max(1);
     match declared_dims(port).filter(Option::is_none).count() {
         1 if !features.is_multiple_of(fixed) => {

@@ -48,6 +48,7 @@ impl Signature {
             .iter()
             .map(|port| input(port, model.summary(), inputs))
             .collect::<Result<Vec<InputSignature>>>()?;
+
         let trial =
             if model.preprocesses() { try_examples(model, &inputs) } else { try_row(model, &inputs) }?;
         let width = trial.iter().fold(0, |sum: usize, tensor| sum.saturating_add(tensor.data.len()));
@@ -55,6 +56,7 @@ impl Signature {
             let reason = format!("the model outputs {width} elements per row, over the limit of {MAX_WIDTH}");
             return Err(Error::invalid(reason));
         }
+
         Ok(Signature { outputs: super::outputs::describe(model, &trial, outputs)?, inputs })
     }
 }
@@ -73,17 +75,20 @@ fn check_names(model: &Model, inputs: &[InputFile], outputs: &[OutputFile]) -> R
             None => error.hint(format!("the graph has {}", names.join(", "))),
         })
     };
+
     inputs.iter().try_for_each(|input| check("input", &input.name, model.inputs()))?;
     outputs.iter().try_for_each(|output| check("output", &output.name, model.outputs()))
 }
 
-/// `summary` has the column names and categories from the model file.
+/// The signature of one input, checked against its entry in `described` if it has one. `summary` has the
+/// column names and categories from the model file.
 fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<InputSignature> {
     let columns = &summary.features;
     let categories = match summary.categories.iter().any(Option::is_some) {
         true => summary.categories.iter().map(|known| known.clone().map(Arc::new)).collect(),
         false => Vec::new(),
     };
+
     let named = described.iter().find(|input| input.name == port.name);
     let kind = element_kind(port)?;
     let declared = declared_width(port)?;
@@ -103,6 +108,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
             }),
         };
     };
+
     if named.kind != kind {
         return Err(Error::invalid(format!(
             "input `{}` is {} in the graph and {} in the manifest",
@@ -110,6 +116,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
         ))
         .hint(format!("write type = \"{kind}\" in the manifest")));
     }
+
     let dims = row_dims(port, &named.shape, named.features.len())?;
     // A vector column fills several elements: then the binding, which knows the columns, checks the width.
     let width = dims.iter().product();
@@ -128,6 +135,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
         ))
         .hint("a feature with categories is a column of its own: list each in the manifest"));
     }
+
     check_order(&named.features, columns)?;
     if named.missing.is_some() && kind != ElementKind::Str {
         return Err(Error::invalid(format!(
@@ -136,6 +144,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
         ))
         .hint("null = \"nan\" passes missing numbers on"));
     }
+
     Ok(InputSignature {
         name: port.name.clone(),
         kind,
@@ -158,6 +167,7 @@ fn bare_input(port: &Port, kind: ElementKind, declared: Option<usize>) -> Result
         ))
         .hint("add a manifest that lists them in tensor order; `embergrid init` writes one"));
     }
+
     let features = vec![port.name.clone()];
     Ok(InputSignature {
         name: port.name.clone(),
@@ -196,16 +206,17 @@ fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
         Ok(outputs) => return Ok(outputs),
         Err(refused) => refused,
     };
+
     // If the graph leaves a width open, the cause may be too few features instead of their values.
     let is_known = || model.inputs().iter().all(|port| matches!(declared_width(port), Ok(Some(_))));
     let by_value =
         may_refuse_zeros(model) && matches!(refused, embergrid_engine::Error::Run { .. }) && is_known();
     let widths = model.outputs().iter().map(declared_output).collect::<Option<Vec<usize>>>();
-    match widths.filter(|widths| by_value && widths.iter().sum::<usize>() <= MAX_WIDTH) {
-        Some(widths) => {
+    match widths {
+        Some(widths) if by_value && widths.iter().sum::<usize>() <= MAX_WIDTH => {
             Ok(model.outputs().iter().zip(widths).map(|(port, width)| row_of(port, width)).collect())
         }
-        None => Err(refused.into()),
+        _ => Err(refused.into()),
     }
 }
 

@@ -1,4 +1,8 @@
 //! Accepts client connections, and hands them to the threads that serve them.
+//!
+//! One task listens on the port. It enters each connection into the table that enforces the connection limit,
+//! and chooses its thread, whose number is called its *lane*. Once a second it also lets the table close the
+//! connections that have been idle for too long.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -36,6 +40,7 @@ pub(crate) async fn accept(
     let now = sweeps.tick().await;
     let mut acceptor = Acceptor { listener, connections, sweeps, now, warnings: LogThrottle::new() };
     let schedulers = Vec::from_iter(threads.iter().map(|_| Arc::default()));
+
     loop {
         let (lane, accepted) = acceptor.next(&schedulers).await;
         if threads[lane].send(accepted).await.is_err() {
@@ -44,9 +49,9 @@ pub(crate) async fn accept(
     }
 }
 
-/// Chooses the thread for a connection by their open connections: the first with the fewest pairs. The SDK
-/// opens a busy and an idle connection together, and the first thread is the cheapest if it also carries peer
-/// traffic.
+/// Chooses the thread for a connection, given the number of open connections of each thread: the first with
+/// the fewest pairs. Pairs count because the SDK opens a busy and an idle connection together. Earlier
+/// threads are preferred because the first is the cheapest if it also carries peer traffic.
 fn lane_of(connections: impl Iterator<Item = usize>) -> usize {
     connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(lane, _)| lane)
 }
@@ -83,6 +88,7 @@ impl Acceptor<'_> {
                     continue;
                 }
             };
+
             let lane = lane_of(schedulers.iter().map(|scheduler| scheduler.connections()));
             match socket {
                 Ok(socket) => match self.connections.admit(schedulers[lane].clone()) {

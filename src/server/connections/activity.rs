@@ -1,4 +1,7 @@
 //! Counts the requests of one connection without locking the connection table.
+//!
+//! The table keeps a queue of idle connections, from which it evicts when it is full. A request does not take
+//! its connection out of that queue: it only sets a reference bit, which the table checks before it evicts.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 

@@ -65,6 +65,7 @@ impl<T: Default> FairQueue<T> {
             .values_mut()
             .filter(|user| !user.waiting.is_empty())
             .min_by_key(|user| user.used_us)?;
+
         let ((used_us, _), waiter) = user.waiting.pop_first()?;
         self.now_us = self.now_us.max(user.used_us);
         user.now_us = user.now_us.max(used_us);

@@ -1,4 +1,7 @@
-//! The memory of HTTP/1 request heads, which hyper buffers before any middleware sees them.
+//! Charges the heads of HTTP/1 requests to the node's memory budget.
+//!
+//! hyper buffers a head before any middleware sees it. So the connection's stream counts the bytes as it
+//! reads them, and many clients that never finish their heads cannot exhaust the node's memory.
 
 use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_node::budget::{Budget, FREE_BYTES, Reservation, Tenant};
@@ -27,7 +30,13 @@ impl HeadMemory {
     /// Counts bytes that have arrived while no request was in flight. After an error the connection must be
     /// closed.
     pub(super) fn receive(&mut self, bytes: &[u8]) -> Result<()> {
-        if bytes.is_empty() || !*self.is_http1.get_or_insert_with(|| !bytes.starts_with(b"PRI * HTTP/2.0")) {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+
+        // An HTTP/2 connection begins with a fixed preface.
+        let is_http1 = *self.is_http1.get_or_insert_with(|| !bytes.starts_with(b"PRI * HTTP/2.0"));
+        if !is_http1 {
             return Ok(());
         }
         self.reservation.take(bytes.len())

@@ -1,5 +1,10 @@
 //! Client connections: the connection limit, the eviction of idle connections, and their shares of the
 //! threads.
+//!
+//! [`Connections`] is the table of all connections of a port. The socket's stream owns a [`Place`] in it,
+//! through which it learns of its eviction. Each request gets a [`Connection`], and holds an
+//! [`ActiveRequest`] while it runs, so that the connection does not count as idle. A [`Gate`] makes the tasks
+//! of a connection share their thread fairly with others.
 
 mod accept;
 mod activity;
@@ -63,6 +68,7 @@ impl Connections {
         let (closer, closed) = oneshot::channel();
         let activity = Arc::<Activity>::default();
         let id = self.0.lock().admit(closer, activity.clone())?;
+
         let slot = Arc::new(Slot {
             id,
             all: self.clone(),

@@ -1,9 +1,9 @@
 //! Time slices for the clients of one thread.
 //!
-//! tokio runs ready tasks in order, so every step of a task would wait for a turn of every busy request. On
-//! the thread that also carries heartbeats and replication, enough requests would then cause a failover. So
-//! clients run through a [`Gate`], which closes when they have together used a slice. The thread then runs
-//! everything else, and lets them continue in [fair](FairQueue) order.
+//! tokio runs ready tasks in order, so every step of a task would wait until every busy request has been
+//! polled. On the thread that also carries heartbeats and replication, enough requests would then cause a
+//! failover. So clients run through a [`Gate`], which closes when they have together used a slice. The thread
+//! then runs everything else, and lets them continue in [fair](FairQueue) order.
 
 use std::{
     future::poll_fn,
@@ -66,6 +66,7 @@ impl Scheduler {
                 }
                 self.state.lock().spent_us = 0;
             }
+
             let Some(waiter) = self.next_waiter() else { return };
             waiter.is_chosen.store(true, SeqCst);
             waiter.waker.wake();
@@ -124,7 +125,7 @@ impl Drop for TimeShare {
     }
 }
 
-/// The point at which one task of a connection waits for its turn.
+/// The point at which one task of a connection waits until it may run.
 #[derive(Debug)]
 pub(crate) struct Gate {
     share: Arc<TimeShare>,
@@ -136,7 +137,7 @@ impl Gate {
         Gate { share, waiter: None }
     }
 
-    /// Calls `poll` if it is the connection's turn, and charges its time.
+    /// Calls `poll` if the connection may run now, and charges its time.
     pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,7 +147,7 @@ impl Gate {
         self.run(|| poll(cx))
     }
 
-    /// Calls `poll` out of turn, and charges its time.
+    /// Calls `poll` at once, even if the slice is used up, and charges its time.
     pub(crate) fn run<T>(&self, poll: impl FnOnce() -> T) -> T {
         let since_us = self.share.clock.mono_us();
         let polled = poll();
@@ -157,6 +158,7 @@ impl Gate {
     /// Ready while the slice lasts, or once this task is chosen.
     pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(waiter) = self.waiter.take().or_else(|| self.enqueue()) else { return Poll::Ready(()) };
+        // Register first, so that a wake-up between the check and the return is not lost.
         waiter.waker.register(cx.waker());
         if waiter.is_chosen.load(SeqCst) {
             return Poll::Ready(());
@@ -168,7 +170,11 @@ impl Gate {
     /// Joins the queue if the slice is used up.
     fn enqueue(&self) -> Option<Arc<Waiter>> {
         let mut state = self.share.scheduler.state.lock();
-        let waiter: Arc<Waiter> = (state.spent_us >= SLICE_US).then(Arc::default)?;
+        if state.spent_us < SLICE_US {
+            return None;
+        }
+
+        let waiter = Arc::<Waiter>::default();
         state.queue.push(&self.share.flow.lock(), waiter.clone());
         if !replace(&mut state.is_dispatching, true) {
             tokio::spawn(self.share.scheduler.clone().dispatch());

@@ -1,4 +1,8 @@
-//! A client's connection, which the node can close.
+//! The byte stream of a client's connection, as hyper reads and writes it.
+//!
+//! [`ClientStream`] wraps the socket, with or without TLS, and adds three things. Its I/O fails once the node
+//! has evicted the connection, which makes hyper drop it. HTTP/2 reads wait at a [`Gate`], which shares the
+//! thread's time among clients. And the heads of HTTP/1 requests are charged to the memory budget.
 
 use std::{
     future::poll_fn,
@@ -49,6 +53,7 @@ pub(crate) fn streams(
     let opened = ReceiverStream::new(accepted)
         .map(move |accepted| ClientStream::open(accepted, tls.clone(), HeadMemory::new(&budget)))
         .buffer_unordered(usize::MAX);
+
     // Drop failed connections: an error in the stream would stop the server.
     let opened = opened.filter_map(async |opened| match opened {
         Ok(stream) => Some(Ok(stream)),
@@ -66,12 +71,14 @@ impl ClientStream {
         let Accepted { socket, mut place } = accepted;
         place.connection.address = socket.peer_addr().ok().map(|address| address.ip().to_canonical());
         let socket = TcpStream::from_std(socket)?;
+
         let mut gate = place.connection.gate();
         let mut handshake = pin!(tls.accept(socket));
         let transport = tokio::select! {
             transport = poll_fn(|cx| gate.poll(cx, |cx| handshake.as_mut().poll(cx))) => transport?,
             () = place.closed() => return Err(ErrorKind::ConnectionAborted.into()),
         };
+
         place.connection.is_encrypted = matches!(transport, Either::Right(_));
         Ok(ClientStream { transport, place, head, gate })
     }
@@ -80,9 +87,9 @@ impl ClientStream {
     /// connection that is blocked on a write is not read.
     fn unless_closed<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         // A client that never stops sending must not keep memory that the budget has taken back.
-        if self.place.connection.slot.is_closed.load(Relaxed)
-            || (polled.is_pending() && self.place.poll_closed(cx).is_ready())
-        {
+        let is_evicted = self.place.connection.slot.is_closed.load(Relaxed)
+            || (polled.is_pending() && self.place.poll_closed(cx).is_ready());
+        if is_evicted {
             return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
         }
         polled
@@ -106,12 +113,15 @@ impl AsyncRead for ClientStream {
         if !self.head.is_http1() && self.gate.poll_turn(cx).is_pending() {
             return self.unless_closed(cx, Poll::Pending);
         }
+
         let before = buffer.filled().len();
         let limit = if self.head.is_http1() { MAX_READ_BYTES } else { u64::MAX };
         let read = Pin::new(&mut (&mut self.transport).take(limit)).poll_read(cx, buffer);
+
         if read.is_ready() {
             self.gate.charge((buffer.filled().len() - before).div_ceil(PARSED_BYTES_PER_US) as u64);
         }
+        // While no request is in flight, the bytes belong to the head of the next one.
         if self.place.connection.slot.activity.is_idle() {
             self.head.receive(&buffer.filled()[before..]).map_err(io::Error::other)?;
         }

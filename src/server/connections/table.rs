@@ -1,7 +1,9 @@
 //! PURE: connection table with idle eviction. At the limit, the connection that has been idle longest is
 //! closed to admit a new one.
 //!
-//! A connection is idle while it has no request in flight. Time is counted in sweeps.
+//! A connection is idle while it has no request in flight. Time is counted in sweeps, which are a second
+//! apart. A connection within the limit is *regular*. A few *spare* ones are admitted beyond it, so that
+//! health checks are answered even while all others are in use.
 //!
 //! Requests do not touch the table. They set a reference bit in their connection's [`Activity`], and a sweep
 //! or an eviction that finds it moves the connection to the back of the queue (second chance). So the order
@@ -46,6 +48,7 @@ struct Entry<H> {
     idle: Option<u64>,
     /// The sweep count at which the connection became idle.
     idle_since: u64,
+    /// Whether it has ever made a request.
     has_asked: bool,
 }
 
@@ -61,12 +64,14 @@ impl<H> ConnectionTable<H> {
         if self.open.len() >= self.max && !self.free_slot() {
             return None;
         }
+
         let id = ConnectionId(self.next);
         self.next += 1;
         if self.regular < self.max {
             activity.set_regular();
             self.regular += 1;
         }
+
         self.open
             .insert(id, Entry { _closer: closer, activity, idle: None, idle_since: 0, has_asked: false });
         self.requeue(id);
@@ -86,14 +91,17 @@ impl<H> ConnectionTable<H> {
 
     /// Closes the connection that has been idle for longest; false if all are in use.
     pub(super) fn close_oldest(&mut self) -> bool {
-        let oldest = self.oldest(|_| true);
-        oldest.inspect(|id| self.close(*id)).is_some()
+        let Some(oldest) = self.oldest(|_| true) else { return false };
+        self.close(oldest);
+        true
     }
 
     /// Removes a connection from the table, which closes it.
     pub(super) fn close(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.remove(&id) else { return };
-        self.regular -= usize::from(entry.activity.is_regular());
+        if entry.activity.is_regular() {
+            self.regular -= 1;
+        }
         if let Some(place) = entry.idle {
             self.idle.remove(&place);
         }
@@ -105,10 +113,12 @@ impl<H> ConnectionTable<H> {
         let spare = self.open.get(&id).filter(|entry| !entry.activity.is_regular());
         // The connection is already regular, or was just closed and cannot receive a response.
         let Some(activity) = spare.map(|entry| entry.activity.clone()) else { return true };
+
         if self.regular >= self.max {
             let Some(idle) = self.oldest(Activity::is_regular) else { return false };
             self.close(idle);
         }
+
         activity.set_regular();
         self.regular += 1;
         true
@@ -136,6 +146,7 @@ impl<H> ConnectionTable<H> {
         if let Some(place) = entry.idle.take() {
             self.idle.remove(&place);
         }
+
         if entry.activity.enqueue() {
             entry.idle = Some(self.next);
             entry.idle_since = self.sweeps;
@@ -146,9 +157,13 @@ impl<H> ConnectionTable<H> {
 
     /// Closes the connections that have not made their first request in time. Call it once per second.
     pub(super) fn sweep(&mut self) {
+        // Connections that were used since they were queued get their second chance.
         let is_used = |id: &ConnectionId| self.open.get(id).is_some_and(|entry| entry.activity.is_used());
         let used: Vec<ConnectionId> = self.idle.values().copied().filter(is_used).collect();
-        used.into_iter().for_each(|id| self.requeue(id));
+        for id in used {
+            self.requeue(id);
+        }
+
         self.sweeps += 1;
         let is_late = |id: &ConnectionId| {
             let entry = self.open.get(id);
@@ -157,7 +172,9 @@ impl<H> ConnectionTable<H> {
             })
         };
         let late: Vec<ConnectionId> = self.idle.values().copied().filter(is_late).collect();
-        late.into_iter().for_each(|id| self.close(id));
+        for id in late {
+            self.close(id);
+        }
     }
 }
 

@@ -1,4 +1,8 @@
-//! gRPC service `Admin`: the table of administrative calls, descriptions of maps, and streams of files.
+//! The gRPC service `Admin`.
+//!
+//! Most administrative calls share the one method `Call`, which looks the call up by name and passes its
+//! request and reply as JSON. Only the description of a map, and the calls that stream files (deploy, backup
+//! and restore), have methods of their own.
 
 use embergrid_api::admin::Effect;
 use embergrid_client::wire::{from_status, to_status, v1};
@@ -28,6 +32,7 @@ impl Adapter {
         let endpoint = Endpoint::named(&request.get_ref().name).map_err(to_status)?;
         let (caller, request) =
             if endpoint.info.effect == Effect::Read { accept_read(request)? } else { accept(request)? };
+
         let reply = async {
             let fields = offload(request.json.len(), move || Fields::parse(request.json.as_bytes())).await?;
             (endpoint.call)(&self.service, &caller, fields).await

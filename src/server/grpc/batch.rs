@@ -1,4 +1,8 @@
-//! [Batches](Batch) as unary calls.
+//! The unary gRPC calls on many rows: `PutAll`, `GetAll`, `RemoveAll`, `ExecuteAll` and `InvokeAll`.
+//!
+//! Each checks the caller's grant, decodes its elements into a [`Batch`], and lets the service run that. The
+//! reply has a result for each element, so one that fails does not fail the call. A large request is decoded
+//! on another thread (`offload`).
 
 use embergrid_api::resource::processor::check_argument;
 use embergrid_base::{
@@ -32,9 +36,11 @@ pub(super) async fn put(
     let action = if is_conditional { Action::Update } else { Action::Write };
     let map = open_map(service, caller, "Grid/PutAll", action, &request.map)?;
     check_length(request.rows.len())?;
+
     let mode = if request.live { LoadMode::Live } else { LoadMode::Auto };
     let options = LoadOptions { mode, ..Default::default() };
     let plan = LoadPlan::new(map.load_target(), options, service.grid().time_of_day())?;
+
     let builder = service.batch(caller, map.clone(), idempotency_key, Some(plan));
     let batch = offload(bytes, move || builder.collect(decode_puts(&map, &put, request.rows))).await?;
     // The puts are all executed, however long their results are: those hold scores, not rows.
@@ -59,11 +65,15 @@ fn decode_puts(map: &MapView, put: &v1::PutOp, rows: Vec<v1::PutAllRow>) -> impl
             let named: Vec<_> = columns.values.keys().filter_map(|name| schema.column(name)).collect();
             require_inputs(schema, &map.model_inputs, |at, _| named.contains(&at)).map_err(Fault::Input)?;
         }
+
         let key = rows::key(key)?;
         let is_packed = matches!(&row, Some(v1::Row { form: Some(Form::Packed(_)) }));
         let value = rows::value(map, row, put.mode())?;
-        // Its times are read before the pipeline checks it.
-        if let Some(schema) = map.map.schema().filter(|_| is_packed) {
+        // A row that the client has packed is validated here, because its times are read before the write
+        // pipeline checks it.
+        if let Some(schema) = map.map.schema()
+            && is_packed
+        {
             RowRef::new(schema, &value)?;
         }
         Ok((key, Verb::Put(v1::PutOp { value, ..put.clone() })))
@@ -78,6 +88,7 @@ pub(super) async fn get(
     let map = open_map(service, caller, "Grid/GetAll", Action::Read, &request.map)?;
     let builder = service.batch(caller, map, None, None);
     let mut batch = on_keys(builder, request.keys, Verb::Get(Default::default())).await?;
+
     let found = |map: &MapView, done: Done| {
         let row = done.read()?.map(|record| rows::view(map, &record)).transpose()?;
         Ok(v1::GetResult { row, error: None })
@@ -109,9 +120,11 @@ pub(super) async fn execute(
     let map = open_map(service, caller, "Grid/ExecuteAll", Action::Update, &map)?;
     let update = bind_encoded(&update, parameters)?;
     map.map.parse_update(&update, service.grid().cluster_time())?;
+
     let builder = service.batch(caller, map, idempotency_key, None);
     let verb = Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() });
     let batch = on_keys(builder, keys, verb).await?;
+
     let updated = |map: &MapView, outcome: &Outcome| {
         let row = outcome.record.as_ref().map(|record| rows::view(map, record)).transpose()?;
         Ok(v1::WriteResult { row, ..written(map, outcome)? })
@@ -129,9 +142,11 @@ pub(super) async fn invoke(
     let map = open_map(service, caller, "Grid/InvokeAll", Action::Update, &map)?;
     check_argument(&argument)?;
     service.check_processor(&processor, idempotency_key)?;
+
     let verb = Verb::Invoke(v1::InvokeOp { processor, argument, user: None });
     let builder = service.batch(caller, map, idempotency_key, None);
     let batch = on_keys(builder, keys, verb).await?;
+
     let invoked = |map: &MapView, outcome: &Outcome| {
         Ok(v1::WriteResult { value: outcome.value_json().to_owned(), ..written(map, outcome)? })
     };
@@ -158,7 +173,9 @@ async fn on_keys(builder: BatchBuilder, keys: Vec<v1::Key>, verb: Verb) -> Resul
     offload(bytes, move || builder.collect(keys.into_iter().map(decode))).await
 }
 
-/// The last window goes beyond it, and most clients take no more than the default `frame_bytes`.
+/// The size of a reply at which its remaining elements are refused. It is only half of `frame_bytes`, because
+/// the operations that are already running still add their results, and most clients take no more than the
+/// default `frame_bytes`.
 fn max_reply_bytes(service: &Service) -> usize {
     service.limits().frame_bytes / 2
 }
@@ -190,8 +207,13 @@ async fn run<R: Message>(
             ElementResult::Done(map, _, done) => encode(map, done),
             ElementResult::Failed(_, error) => Err(error),
         };
-        failed += u32::from(result.is_err());
-        let result = result.unwrap_or_else(|error| refuse(error.into()));
+        let result = match result {
+            Ok(result) => result,
+            Err(error) => {
+                failed += 1;
+                refuse(error.into())
+            }
+        };
         bytes += result.encoded_len();
         results.push(result);
     }

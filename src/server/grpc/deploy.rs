@@ -1,4 +1,7 @@
-//! Receives the files of a model that is being deployed.
+//! The gRPC call `Deploy`, which uploads a version of a model.
+//!
+//! The client streams a head with the name and the options, and then the files in pieces. They are collected
+//! in memory, up to a limit, and handed to the deployment as one [`Package`].
 
 use embergrid_client::wire::{
     from_status,
@@ -22,6 +25,7 @@ pub(super) async fn answer(
     let name = head.name.clone();
     let upload = receive_files(head, parts, service.limits().model_bytes);
     let deployed = embergrid_endpoints::deploy(service, caller, &name, upload.boxed()).await?;
+
     Ok(v1::DeployReply {
         name: deployed.name,
         version: deployed.version,
@@ -55,6 +59,7 @@ async fn receive_files(
         };
         files.append(piece.path, &piece.data)?;
     }
+
     let mut files = files.finish();
     let reference = head.reference.map(|path| take_reference(&mut files, &path, head.is_reference_optional));
     Ok(Package {

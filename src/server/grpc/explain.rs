@@ -1,4 +1,7 @@
-//! The calls `Explain` and `ExplainRow`.
+//! The gRPC calls `Explain` and `ExplainRow`, which say how much each feature has contributed to a score.
+//!
+//! The first explains rows that the request brings, packed or as JSON, and the second a stored row. Both
+//! reply with the explanation as JSON text.
 
 use embergrid_api::{report::explanation::Explanation, resource::Json};
 use embergrid_catalog::Action;
@@ -23,6 +26,7 @@ pub(super) async fn rows(
         }
         None => (schema_of(&request.schemas)?, request.rows, None),
     };
+
     let rows = RowsToExplain { output: request.score, schema, rows, first_row: request.first_row };
     reply(service.explain(caller, &version, rows).await?).await
 }

@@ -75,11 +75,13 @@ impl Descriptors {
             let (tag, wire_type) = decode_key(&mut message)?;
             let start = message;
             skip_field(wire_type, tag, &mut message, DecodeContext::default())?;
+
             let Some(field) = fields.iter().find(|field| field.number() as u32 == tag) else { continue };
             let mut value = &start[..start.len() - message.len()];
             if wire_type == WireType::LengthDelimited {
                 prost::decode_length_delimiter(&mut value)?;
             }
+
             if field.r#type() == Type::Message {
                 bytes += self.footprint(field.type_name(), value)?;
             }

@@ -1,7 +1,11 @@
 //! Reads the frames of a session from the body of its request.
 //!
-//! tonic's decoder is bypassed: it allocates a message without asking the budget, and keeps a buffer as long
-//! as the longest message for the life of the stream.
+//! A session is the long-lived gRPC stream of an SDK, and a frame is one of its messages, with any number of
+//! operations. On the wire, each has gRPC's prefix: a byte that says whether it is compressed, and its
+//! length.
+//!
+//! tonic's decoder is bypassed: it allocates a message without asking the node's memory budget, and keeps a
+//! buffer as long as the longest message for the life of the stream.
 
 use std::{sync::Arc, time::Duration};
 
@@ -65,13 +69,15 @@ impl Reader {
         if !self.fill().await? {
             return Ok(None);
         }
+
         let length = self.length().await?;
         let (bytes, reservation) = if length <= FREE_BYTES {
             (self.take(length).await?, None)
         } else {
-            // Its timers would make the future of every frame large.
+            // Boxed, because its timers would make the future of every frame large.
             Box::pin(self.take_long(length)).await?
         };
+
         let malformed = |error| Error::invalid(format!("a frame is malformed: {error}"));
         Ok(Some(((ClientFrame::decode(bytes).map_err(malformed)?, reservation), self)))
     }
@@ -90,11 +96,14 @@ impl Reader {
         Ok(length)
     }
 
+    /// Reads a frame that counts against the budget, and waits for memory if there is none.
     async fn take_long(&mut self, length: usize) -> Result<(Bytes, Option<Reservation>)> {
         let late =
             |_| Error::deadline("the rest of a frame did not arrive in time").hint("send shorter frames");
-        // A prefix alone reserves nothing.
+        // Memory is reserved only after the first bytes have arrived, so that a prefix alone cannot claim
+        // any.
         let head = timeout(self.timeout, self.take(FREE_BYTES)).await.map_err(late)??;
+
         let waiting = async {
             loop {
                 match self.reserver.reserve(length) {
@@ -104,6 +113,7 @@ impl Reader {
             }
         };
         let reservation = timeout(self.timeout, waiting).await.or_else(|_| self.reserver.reserve(length))?;
+
         let mut bytes = Vec::with_capacity(length);
         bytes.extend_from_slice(&head);
         Ok((timeout(self.timeout, self.complete(bytes, length)).await.map_err(late)??, Some(reservation)))

@@ -1,4 +1,8 @@
-//! gRPC service `Grid`: reading and writing rows.
+//! The gRPC service `Grid`: reading and writing rows.
+//!
+//! [`methods`] lists the calls. Each has a thin method on the [`Adapter`], which takes the authenticated
+//! caller from the request, and turns an error into a status. The functions below them, and the sibling
+//! modules, check the caller's grant and translate between the protobuf messages and the [`Service`].
 
 use std::sync::Arc;
 
@@ -60,6 +64,7 @@ impl Adapter {
     ) -> Reply<MapErr<Session, fn(Error) -> Status>> {
         let extensions = request.extensions().clone();
         let (caller, _) = accept(request)?;
+
         let disconnect = extensions.get().map(Connection::closer).unwrap_or_else(|| Arc::new(|| ()));
         let reserver =
             Reserver { budget: self.service.grid().budget().clone(), tenant: caller.tenant(), disconnect };
@@ -208,6 +213,7 @@ async fn put(
     };
     let key = rows::key(request.key)?;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
+
     let outcome = service.put(caller, &map, &key, put, options).await?;
     put_reply(&service.for_reply(&map, &outcome), &outcome)
 }
@@ -262,6 +268,7 @@ async fn remove(
     let key = rows::key(request.key)?;
     let expected = request.expected_version;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
+
     let outcome = service.remove(caller, &map, &key, expected, options).await?;
     let old = old(&service.latest(&map), outcome.old.as_ref())?;
     Ok(v1::RemoveReply { skipped: !outcome.applied, old })
@@ -277,6 +284,7 @@ async fn execute(
     let key = rows::key(request.key)?;
     let options = WriteOptions { deadline_ms: request.deadline_ms, idempotency_key };
     let update = bind_encoded(&request.update, request.parameters)?;
+
     let outcome = service.execute(caller, &map, &key, update, options).await?;
     let ignored = outcome.ignored().to_vec();
     let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
@@ -291,6 +299,7 @@ async fn features(
     let map = open_map(service, caller, "Grid/GetFeatures", Action::Read, &request.map)?;
     let name = request.entity_name.as_deref();
     let at = request.at_ms.map(|at| rows::time("at_ms", at)).transpose()?;
+
     let outcome = service.features(caller, &map, name, &request.entity, at).await?;
     let record = outcome.record.ok_or_else(|| Error::internal("the answer lacks the features"))?;
     Ok(v1::GetFeaturesReply { features: Some(rows::features(&service.latest(&map), name, &record)?) })
@@ -309,6 +318,7 @@ async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> R
 async fn forget(service: &Service, caller: &Caller, request: v1::ForgetRequest) -> Result<v1::ForgetReply> {
     let map = open_map(service, caller, "Grid/Forget", Action::Update, &request.map)?;
     service.check_identity(&map, request.expected)?;
+
     let name = request.entity_name.as_deref();
     let forgotten = match request.entities {
         Some(Entities::Entity(value)) => service.forget_entity(caller, &map, name, &value).await?,

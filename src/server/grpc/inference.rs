@@ -1,4 +1,7 @@
-//! The Open Inference Protocol over gRPC.
+//! The Open Inference Protocol over gRPC: the API of model servers such as KServe and Triton.
+//!
+//! It lets their clients run a deployed model on tensors, without any map. This file only translates the
+//! protocol's messages; the [`Service`] checks the grants and does the work.
 
 use bytes::Bytes;
 use embergrid_catalog::{ElementKind, ModelVersion};
@@ -129,7 +132,9 @@ async fn infer(
     let requested = outputs(&model, request.outputs)?;
     let memory = service.request_memory(caller);
     let inputs = inputs(Inputs::new(&model, &memory), request.inputs, request.raw_input_contents)?;
+
     let tensors = service.infer(caller, &model, inputs).await?;
+
     let describe = |&at: &usize| InferOutputTensor {
         name: model.outputs[at].name.clone(),
         datatype: tensor::datatype(model.outputs[at].kind).to_owned(),
@@ -145,6 +150,7 @@ async fn infer(
     })
 }
 
+/// The indices of the model's outputs that the request asks for.
 fn outputs(model: &ModelVersion, requested: Vec<InferRequestedOutputTensor>) -> Result<Vec<usize>> {
     let mut parameters = requested.iter().flat_map(|output| output.parameters.keys());
     if parameters.any(|name| name == "classification" || name == "shared_memory_region") {
@@ -153,6 +159,7 @@ fn outputs(model: &ModelVersion, requested: Vec<InferRequestedOutputTensor>) -> 
     requested_outputs(model, requested.iter().map(|output| output.name.as_str()))
 }
 
+/// Decodes the input tensors. Their elements come either in typed `contents`, or as bytes in `raw`.
 fn inputs(mut inputs: Inputs<'_>, given: Vec<InferInputTensor>, raw: Vec<Bytes>) -> Result<Vec<Tensor>> {
     if !raw.is_empty() && raw.len() != given.len() {
         return Err(Error::invalid(format!(
@@ -161,6 +168,7 @@ fn inputs(mut inputs: Inputs<'_>, given: Vec<InferInputTensor>, raw: Vec<Bytes>)
             given.len()
         )));
     }
+
     for (at, InferInputTensor { name, datatype, shape, contents }) in given.into_iter().enumerate() {
         let contents = contents.filter(|contents| **contents != v2::InferTensorContents::default());
         inputs.add((&name, &datatype, &shape), |kind, shape| match (raw.get(at), contents) {

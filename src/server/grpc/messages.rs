@@ -1,5 +1,8 @@
-//! Admission of the messages of gRPC requests: the memory that they take when they are decompressed and
-//! decoded counts against the budget before tonic gets them.
+//! Admission of the messages of gRPC requests.
+//!
+//! A short message can take far more memory once it is decompressed and decoded. So the body of a request is
+//! split into its messages before tonic gets it. Each is decompressed, its decoded size is estimated, and
+//! that is charged to the request's reservation (`share`) in the node's memory budget.
 
 use std::sync::Arc;
 
@@ -24,7 +27,8 @@ pub(super) const PREFIX_BYTES: usize = 5;
 /// A message up to this length counts as small, regardless of its contents.
 const SMALL_BYTES: usize = 1 << 10;
 
-/// Admits the messages of calls that take one. The default knows no calls.
+/// Admits the messages of the calls whose request is a single message. The default value knows no calls, and
+/// so lets every request pass.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAdmission {
     descriptors: Descriptors,
@@ -76,6 +80,7 @@ impl Messages {
                     return Ok(Some((self.call.admit(framed).await.map_err(to_status)?, self)));
                 }
             }
+
             match self.pieces.try_next().await.map_err(|error| Status::from_error(error.into_inner()))? {
                 Some(piece) => self.buffer.extend_from_slice(&piece),
                 None if self.buffer.is_empty() => return Ok(None),
@@ -88,17 +93,20 @@ impl Messages {
 impl Call {
     /// Reserves the memory for a message with its prefix, and returns it decompressed.
     async fn admit(&self, mut framed: Bytes) -> Result<Bytes> {
+        // The first byte of the prefix is 1 if the message is compressed.
         if let (1, Some(encoding)) = (framed[0], &self.encoding) {
             let compressed = framed.slice(PREFIX_BYTES..);
             let most = self.admission.max_bytes;
             let message = inflate(encoding.as_bytes(), compressed, most, self.share.clone()).await?;
             self.check_length(message.len())?;
+
             let mut plain = BytesMut::with_capacity(PREFIX_BYTES + message.len());
             plain.put_u8(0);
             plain.put_u32(message.len() as u32);
             plain.put_slice(&message);
             framed = plain.freeze();
         }
+
         if framed.len() > SMALL_BYTES {
             let admission = self.admission.clone();
             let name = self.name.clone();

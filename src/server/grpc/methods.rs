@@ -81,7 +81,10 @@ impl Methods {
         R: Message + 'static,
     {
         let route = move |call: Call| {
-            async move { call.grpc(ProstCodec::<R, Q>::default()).unary(call.handler(method), call.request).await }.boxed()
+            async move {
+call.grpc(ProstCodec::<R, Q>::default()).unary(call.handler(method), call.request).await
+}
+.boxed()
         };
         self.route::<Q, R>(name, Box::new(route))
     }
@@ -152,14 +155,13 @@ impl Methods {
         let routes = Arc::new(routes);
         let prefix = format!("/{service}/");
         let path = format!("{prefix}{{*rest}}");
-        let dispatch = move |request: extract::Request| match request
-            .uri()
-            .path()
-            .strip_prefix(&prefix)
-            .and_then(|name| routes.get(name))
-        {
-            Some(route) => route(Call { adapter, encodings, request: request.map(Body::new) }),
-            None => async { Status::unimplemented("").into_http() }.boxed(),
+
+        let dispatch = move |request: extract::Request| {
+            let route = request.uri().path().strip_prefix(&prefix).and_then(|name| routes.get(name));
+            match route {
+                Some(route) => route(Call { adapter, encodings, request: request.map(Body::new) }),
+                None => async { Status::unimplemented("").into_http() }.boxed(),
+            }
         };
         Router::new().route(&path, any(dispatch))
     }

@@ -1,4 +1,6 @@
-//! gRPC: translates between the messages of `embergrid.v1` and the service.
+//! The gRPC side of the client port: translates between protobuf messages and calls of the [`Service`].
+//!
+//! It serves `Grid` (rows), `Admin` (administration), the Open Inference Protocol, and reflection.
 
 mod admin;
 mod batch;

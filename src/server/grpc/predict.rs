@@ -1,4 +1,7 @@
-//! The call `Predict`: scores of rows that are not stored.
+//! The gRPC call `Predict`, which scores rows with a model and stores nothing.
+//!
+//! The request brings packed rows with their schema. The reply has one flat array for each output of the
+//! model, with the elements of all rows in order.
 
 use std::sync::Arc;
 
@@ -20,17 +23,21 @@ pub(super) async fn answer(
     let version = service.model_to_predict(caller, &request.model)?;
     let schema = schema_of(&request.schemas)?;
     let scored = service.predict(caller, &version, schema, request.rows, request.first_row).await?;
+
+    // The scores of a row are the elements of all outputs, one output after the other.
     let mut outputs: Vec<_> = version.outputs.iter().map(empty).collect();
     for scores in &scored {
         let mut scores = scores.iter();
         for output in &mut outputs {
-            scores.by_ref().take(output.labels.len()).for_each(|score| push(output, &score.value));
+            for score in scores.by_ref().take(output.labels.len()) {
+                push(output, &score.value);
+            }
         }
     }
     Ok(v1::PredictReply { version: version.version, rows: scored.len() as u32, outputs })
 }
 
-/// Decodes the schema of a request's rows, which comes after its ancestors.
+/// Decodes the schema of a request's rows. It is the last of `schemas`; the others are its ancestors.
 pub(super) fn schema_of(schemas: &[v1::Schema]) -> Result<Arc<Schema>> {
     if schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
         return Err(Error::invalid(format!(
@@ -38,6 +45,7 @@ pub(super) fn schema_of(schemas: &[v1::Schema]) -> Result<Arc<Schema>> {
         ))
         .hint("pack the rows by a schema of the features alone"));
     }
+
     let schema = present_schema(schemas).map_err(|error| Error::invalid(error.message))?;
     schema.ok_or_else(|| Error::invalid("the request has no schema"))
 }

@@ -1,4 +1,4 @@
-//! gRPC queries: pages of rows, as fast as the client reads them.
+//! The gRPC calls `Query` and `Sql`, which stream pages of rows as fast as the client reads them.
 
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ pub(super) async fn open(
 ) -> Result<BoxStream<v1::QueryReply>> {
     let map = open_map(service, caller, "Grid/Query", Action::Read, &request.map)?;
     service.check_identity(&map, request.expected)?;
+
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
     let form = match (request.only_keys, request.packed) {
         (true, _) => RowForm::Keys,
@@ -36,6 +37,7 @@ pub(super) async fn open(
         (false, false) => RowForm::Columns,
     };
     let query = Query { map, condition: bind_encoded(&request.r#where, request.parameters)?, limit, form };
+
     let pages = if request.for_removal {
         service.query_for_removal(caller, query).await?
     } else {
@@ -44,7 +46,7 @@ pub(super) async fn open(
     Ok(until_deadline(pages, timeout.map(sleep)))
 }
 
-/// The same for a `SELECT`.
+/// Starts a `SELECT`. It ends when its stream is dropped, or at the client's deadline.
 pub(super) async fn sql(
     service: &Service,
     caller: &Caller,
@@ -57,6 +59,7 @@ pub(super) async fn sql(
         let columns = service.sql_columns(caller, query).await?;
         return Ok(iter([Ok(first_reply(&columns, Vec::new(), Bytes::new()))]).boxed());
     }
+
     let deadline = timeout.map(sleep);
     let SqlResult { columns, models, first, rest } = service.sql(caller, query).await?;
     let rest = rest.map_ok(|values| v1::SqlReply { values, ..Default::default() });

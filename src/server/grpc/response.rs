@@ -1,4 +1,8 @@
-//! Shared by all gRPC methods: extracts the caller, and builds the reply or status.
+//! The first and the last step of every gRPC method.
+//!
+//! The `accept` functions take the caller, whom the authentication middleware has attached, out of a request.
+//! They differ in how they treat an idempotency key, the header that makes a write safe to retry.
+//! [`Adapter::reply`] turns the result into a response or a status.
 
 use embergrid_client::wire::to_status;
 use embergrid_service::{Caller, IdempotencyKey, Service};
@@ -29,8 +33,8 @@ impl Adapter {
     }
 }
 
-/// Splits a request into its caller and its message. It refuses an idempotency key, which would promise a
-/// safe retry.
+/// Splits a request into its caller and its message. It refuses an idempotency key, because the call could
+/// not keep the promise of a safe retry.
 pub(super) fn accept<Q>(request: Request<Q>) -> std::result::Result<(Caller, Q), Status> {
     match accept_keyed(request)? {
         (caller, None, message) => Ok((caller, message)),
@@ -38,13 +42,13 @@ pub(super) fn accept<Q>(request: Request<Q>) -> std::result::Result<(Caller, Q),
     }
 }
 
-/// The same for a call that changes nothing, where a key makes no difference.
+/// Like [`accept`], for a call that changes nothing. It ignores an idempotency key.
 pub(super) fn accept_read<Q>(request: Request<Q>) -> std::result::Result<(Caller, Q), Status> {
     let (_, extensions, message) = request.into_parts();
     Ok((caller(extensions)?, message))
 }
 
-/// The same for a write of rows, with its key.
+/// Like [`accept`], for a write of rows. It also returns the idempotency key, if there is one.
 pub(super) fn accept_keyed<Q>(
     request: Request<Q>,
 ) -> std::result::Result<(Caller, Option<IdempotencyKey>, Q), Status> {

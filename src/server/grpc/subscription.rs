@@ -1,4 +1,7 @@
-//! Subscriptions: a feed's notices as messages.
+//! The gRPC call `Subscribe`: a continuous query, which sends a snapshot of a map and then every change.
+//!
+//! The service yields [`Notice`]s, and this file encodes each as one message. A *token* is the subscriber's
+//! position in every partition, from which it can resume after a disconnection.
 
 use embergrid_catalog::Action;
 use embergrid_client::wire::v1::{self, event};
@@ -33,6 +36,7 @@ pub(super) async fn open(
         snapshot: request.snapshot,
     };
     service.check_identity(&subscribe.map, request.expected)?;
+
     let form = Form { packed: request.packed, positions: request.positions };
     service
         .subscribe(caller, subscribe, move |notice, map, subscription| form.reply(notice, map, subscription))
@@ -95,6 +99,7 @@ impl Form {
             cause: cause.into(),
             ..Default::default()
         };
+
         // The record of a removed row is its last state, which is sent as `old`.
         let row = (event.kind != EventKind::Removed).then_some(&event.row);
         let old = event.old.as_ref();
@@ -104,6 +109,7 @@ impl Form {
             wire.old = old.map(|record| event::Old::OldStored(stored(map, record)));
             return Ok(wire);
         }
+
         wire.key = Some(rows::wire_key(&Key::from_packed(event.row.key())?));
         let view = |record| rows::view(map, record);
         wire.row = row.map(view).transpose()?.map(event::Row::View);

@@ -1,4 +1,7 @@
-//! The routes of the administrative calls.
+//! The HTTP routes of the administrative calls.
+//!
+//! They are not written by hand: each is derived from an entry of [`ENDPOINTS`], the table that gRPC serves
+//! too, and from the JSON schema of its request.
 //!
 //! A request's fields come from the path, the query and a JSON body. For two calls, the body is a file
 //! instead.
@@ -70,6 +73,7 @@ impl AdminRoute {
             parameters: self.fields().map(|(name, _)| name).filter(|name| !self.is_in_path(name)).collect(),
             ..Route::with(info.name, info.path, handler)
         };
+
         let route = route.responds(info.status, (JSON, self.endpoint.reply_schema));
         match self.body_kind() {
             BodyKind::Fields => route,
@@ -99,12 +103,14 @@ impl AdminRoute {
         let kind = self.body_kind();
         let body = call.body().await?;
         let mut fields = offload(body.len(), move || kind.decode(&body)).await?;
+
         for (name, schema) in self.fields() {
             let text = if self.is_in_path(name) { Some(call.segment(name)) } else { call.query(name) };
             if let Some(text) = text {
                 add(&mut fields, name, &parameter(schema, text))?;
             }
         }
+
         let reply = (self.endpoint.call)(&call.service, &call.caller, fields).await?;
         Ok(response(
             StatusCode::from_u16(self.endpoint.info.status).expect("the table has valid statuses"),

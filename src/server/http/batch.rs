@@ -1,4 +1,9 @@
-//! [Batches](Batch) as JSON.
+//! The HTTP requests on many rows: put, update, remove, execute and get.
+//!
+//! The body holds a JSON array of rows or keys. Each handler supplies two functions: `decode` turns an
+//! element into an operation, and `encode` writes its result. [`JsonBatch`] does the rest: it has the service
+//! run the operations as a [`Batch`], and puts an answer or an error at the index of each element. Writes are
+//! all executed before the response begins, while the answer to a get is streamed.
 
 use std::sync::Arc;
 
@@ -41,12 +46,14 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let unit = call.parse(parameter::TIME_UNIT)?;
     let plan = plan_load(&call, &map, mode)?;
     let writable = plan.writable().to_vec();
+
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, value) = decode::keyed_value(&view.map, unit, &writable, text)?;
         decode::require_members(&view.map, &view.model_inputs, text, &value).map_err(Fault::Input)?;
         Ok((key, Verb::Put(v1::PutOp { value, ..options.clone() })))
     };
     let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
+
     let body = call.batch_body().await?;
     JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?.write().await
 }
@@ -82,6 +89,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     let patcher = Patcher::new(map.map.schema_to_update()?.clone())?;
     let plan = plan_load(&call, &map, LoadMode::Update)?;
     let unit = call.parse(parameter::TIME_UNIT)?;
+
     let decode = move |view: &MapView, text: &[u8]| {
         let (key, patch) = decode::keyed_patch(&view.map, &patcher, unit, text)?;
         Ok((key, Verb::from(patch)))
@@ -90,6 +98,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
         outcome if outcome.applied => page.push(&keyed(key, written(map, key, &outcome)?)),
         _ => Err(map.explain_missing_row(no_row(map, key))),
     };
+
     let body = call.batch_body().await?;
     let mut batch = JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?;
     batch.batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
@@ -113,7 +122,9 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("examples" = [{"update": "SET n = n + :step", "parameters": {"step": 1}, "keys": [17, 18]}]))]
+#[schemars(extend("examples" = [
+    {"update": "SET n = n + :step", "parameters": {"step": 1}, "keys": [17, 18]}
+]))]
 pub(super) struct BatchExecute {
     update: String,
     /// The values of the placeholders `:name` in `update`.
@@ -128,6 +139,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let update = expr::bind(&update, &parameters)?.into_owned();
     let map = &call.map()?.map;
     map.parse_update(&update, call.service.grid().cluster_time())?;
+
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Stored::of_update(map, &done.written()?)?));
     on_keys(call, &keys, Verb::Execute(v1::ExecuteOp { update, parameters: Vec::new() }), encode).await
@@ -143,7 +155,7 @@ pub(super) async fn on_keys(call: Call, keys: &RawValue, verb: Verb, encode: Enc
     batch.write().await
 }
 
-/// Streams its answer, which may be far longer than the request.
+/// Reads the rows of a batch of keys. It streams its answer, which may be far longer than the request.
 pub(super) async fn get(call: Call) -> Result<Response> {
     let decode =
         |view: &MapView, text: &[u8]| Ok((decode::key(&view.map, text)?, Verb::Get(v1::GetOp::default())));
@@ -152,6 +164,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         let stored = record.as_ref().map(|record| Stored::of_record(map, record)).transpose()?;
         page.push(&stored.map(|stored| keyed(key, stored)))
     };
+
     let pages = try_unfold(JsonBatch::read(&call, decode, encode).await?, |mut batch| async {
         let page = batch.next_page(ANSWER_BYTES).await?;
         batch.batch.release_results();
@@ -189,7 +202,7 @@ pub(super) enum RowAnswer<'a, T> {
 /// Adds the answer for one row to a page.
 pub(super) type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
 
-/// A batch, and what its response says so far.
+/// A batch, and the state of its response.
 struct JsonBatch {
     batch: Batch,
     encode: Encode,
@@ -237,6 +250,7 @@ impl JsonBatch {
     async fn write(mut self) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let report = self.batch.report().await;
+
         let warnings = &report.warnings;
         let report = self.is_load.then_some(&report);
         let reply = BatchReply::<()> { failed: self.failed, warnings, report, rows: Vec::new() };
@@ -257,6 +271,7 @@ impl JsonBatch {
                     (Some(key.clone()), error)
                 }
             };
+
             self.failed += 1;
             match key {
                 Some(key) => page.push(&keyed(&key, error::to_json(&error)))?,

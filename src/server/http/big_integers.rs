@@ -1,6 +1,8 @@
 //! Big integers as strings, for clients that parse every JSON number as a float.
 //!
-//! The finished response is rewritten, so no encoder knows of it, and other requests do not pay for it.
+//! JavaScript would round an integer from 2^53 on, so a client can ask for this with the parameter
+//! `big_integers_as_text`. The finished response is rewritten, so no encoder knows of it, and other requests
+//! do not pay for it.
 
 use axum::{body::Body, response::Response};
 use embergrid_base::row::{is_big_integer, quote_numbers};
@@ -22,9 +24,10 @@ fn quote(chunk: &[u8]) -> Vec<u8> {
     let mut quoted = Vec::with_capacity(chunk.len() + chunk.len() / 8);
     for line in chunk.split_inclusive(|byte| *byte == b'\n') {
         // The id of an event is not JSON.
-        match line.starts_with(b"id:") {
-            true => quoted.extend_from_slice(line),
-            false => quote_numbers(line, is_big_integer, &mut quoted),
+        if line.starts_with(b"id:") {
+            quoted.extend_from_slice(line);
+        } else {
+            quote_numbers(line, is_big_integer, &mut quoted);
         }
     }
     quoted

@@ -1,4 +1,7 @@
-//! Request bodies: bounded as they arrive, and again as they are decompressed.
+//! Reads the body of an HTTP request into memory.
+//!
+//! Its size is limited as it arrives, and again as it is decompressed, because a short body can inflate to a
+//! very long one.
 
 use std::sync::Arc;
 
@@ -50,6 +53,7 @@ pub(super) async fn read(
         limit.check(body.len() + piece.len())?;
         body.extend_from_slice(&piece);
     }
+
     let encoding = headers.get(CONTENT_ENCODING).map(|encoding| encoding.as_bytes().to_ascii_lowercase());
     let Some(encoding) = encoding.filter(|encoding| encoding != b"identity") else { return Ok(body.into()) };
     let body = inflate(&encoding, body.into(), limit.bytes, memory.clone()).await?;

@@ -1,4 +1,8 @@
-//! A request as its handler gets it: the caller has the grant, and the parameters are those of the route.
+//! An HTTP request as its handler gets it.
+//!
+//! [`Call::admit`] checks that the authenticated caller has the grant (the permission) that the route needs,
+//! and that the request has only parameters that the route declares. The handler then reads path segments,
+//! query parameters and the body through the [`Call`].
 
 use std::{borrow::Cow, fmt::Display, str::FromStr, sync::Arc};
 
@@ -31,6 +35,7 @@ use super::{
 };
 use crate::idempotency;
 
+/// A request that has been admitted to its route.
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
     pub(super) caller: Caller,
@@ -63,12 +68,14 @@ impl Call {
         let body = Mutex::new(Some(body));
         let memory =
             head.extensions.remove().ok_or_else(|| Error::internal("the request has no reservation"))?;
+
         let headers = head.headers;
         let name = route.name;
         let idempotency_key = idempotency::key(&caller, &headers)?;
         if idempotency_key.is_some() && !route.is_keyed && !route.is_read() {
             return Err(IdempotencyKey::unsupported());
         }
+
         let call = Call {
             service,
             caller,
@@ -120,10 +127,14 @@ impl Call {
 
     /// The map in the path.
     pub(super) fn map(&self) -> Result<Arc<MapView>> {
-        self.checked_map.clone().map_or_else(|| self.service.map(self.segment("map")), Ok)
+        match &self.checked_map {
+            Some(map) => Ok(map.clone()),
+            None => self.service.map(self.segment("map")),
+        }
     }
 
-    /// Whether the map in the path has the layout that the request expects, if it names one.
+    /// Whether the map in the path has the layout that the header `if-map-layout` expects; true without that
+    /// header. The checked map is kept, so that the handler works on the same definition.
     pub(super) fn has_expected_layout(&mut self) -> Result<bool> {
         let Some(expected) = self.headers.get(IF_MAP_LAYOUT.name) else { return Ok(true) };
         if self.segment("map").is_empty() {
@@ -132,6 +143,7 @@ impl Call {
                 IF_MAP_LAYOUT.name
             )));
         }
+
         let map = self.checked_map.insert(self.map()?);
         Ok(*expected == map.layout)
     }
@@ -145,7 +157,7 @@ impl Call {
         self.query(parameter.name)
     }
 
-    /// The value of a query parameter, in any case: Python writes `True`.
+    /// Parses a query parameter, ignoring its case because Python writes `True`.
     pub(super) fn parse<T: FromStr<Err: Display>>(&self, parameter: Typed<T>) -> Result<Option<T>> {
         let Some(text) = self.query(parameter.name) else { return Ok(None) };
         text.to_ascii_lowercase()
@@ -190,7 +202,7 @@ impl Call {
 
     async fn read(&self, limit: BodyLimit) -> Result<Bytes> {
         let body = body::read(&self.headers, self.take_body(), limit, &self.memory).await?;
-        // The token may have been revoked meanwhile.
+        // Check the grant again, because the token may have been revoked while the body arrived.
         self.check(self.need).map(|()| body)
     }
 }
@@ -214,11 +226,13 @@ fn invalid_body(error: &serde_json::Error, schema: SchemaFn) -> Error {
         .hint(format!("write for example {}", Vec::from_iter(examples).join(" or ")))
 }
 
-/// The query parameters. Paths of other protocols have none, and ignore those that scrapers and gateways add.
+/// Parses the query parameters, and refuses unknown and repeated ones. Paths outside `/v1/` belong to other
+/// protocols: they take none, and ignore those that scrapers and gateways add.
 fn query(route: &Route, uri: &Uri) -> Result<Vec<(String, String)>> {
     if uri.query().is_none() || !route.path.starts_with("/v1/") {
         return Ok(Vec::new());
     }
+
     let Query::<Vec<(String, String)>>(given) =
         Query::try_from_uri(uri).map_err(|rejection| Error::invalid(rejection.body_text()))?;
     for (at, (name, _)) in given.iter().enumerate() {

@@ -1,4 +1,10 @@
-//! Rows and keys from JSON.
+//! Decodes the rows and keys of HTTP requests from JSON.
+//!
+//! A row of a map with a schema is an object of columns, and is packed into the stored format. A *plain* map
+//! has no schema, and its values are base64. For a single row the key is in the path. In a batch, each object
+//! holds its key, and perhaps its *affinity*, the part of the key that decides its partition.
+//!
+//! The empty enums only describe request bodies for OpenAPI.
 
 use std::{cell::LazyCell, collections::HashSet};
 
@@ -33,7 +39,10 @@ pub(super) enum Records {}
 
 /// Keys, or objects of `__key` and `__affinity`. Anything else is answered by an error at its index.
 #[derive(JsonSchema)]
-#[schemars(with = "List<Value, MAX_BATCH_ROWS>", extend("examples" = [[17, {"__key": 18, "__affinity": "c-17"}]]))]
+#[schemars(
+    with = "List<Value, MAX_BATCH_ROWS>",
+    extend("examples" = [[17, {"__key": 18, "__affinity": "c-17"}]])
+)]
 pub(super) enum Keys {}
 
 /// Objects with every feature by name, null for a missing value. Other members are ignored.
@@ -44,6 +53,8 @@ pub(super) enum FeatureRows {}
 /// The value to store: an object of columns, or a base64 string for a plain map.
 pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<Bytes> {
     let Some(schema) = map.schema() else { return Ok(plain_value(&parse(text)?)?.into()) };
+
+    // A key among the columns is refused like any unknown member, but gets a hint of its own.
     let mut has_key = false;
     let row = read_json(schema, unit, text, |name, _| {
         has_key |= map.key_name.as_deref() == Some(name) && schema.named(name).is_none();
@@ -66,6 +77,7 @@ pub(super) fn keyed_value(
         let value = value.ok_or_else(|| Error::invalid(format!("the row of a plain map lacks `{VALUE}`")))?;
         return Ok((key, plain_value(&parse(value.get().as_bytes())?)?.into()));
     };
+
     let mut members = KeyMembers::default();
     let builder = || Builder::new(schema).with_writable(writable).with_time_unit(unit);
     let row = read_json_into(builder, text, |name, value| members.offer(map, name, value))?;
@@ -105,11 +117,13 @@ pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
     key_of(map, text, |_, _| false)
 }
 
-/// A member is offered to `other` first, which returns true if it is not part of the key.
+/// Decodes a key that is bare, or among the members of an object. Each member is offered to `other` first,
+/// which returns true if it has taken it.
 fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValue) -> bool) -> Result<Key> {
     if !text.starts_with(b"{") {
         return KeyMembers { key: parse(text)?, ..KeyMembers::default() }.key(map);
     }
+
     let mut members = KeyMembers::default();
     let mut taken = Ok(());
     let mut take = |name: &str, value: &'a RawValue| {
@@ -119,6 +133,7 @@ fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValu
         Err(Error::invalid(format!("`{}` is not part of a key", shown_name(name)))
             .hint(format!("a key has `{KEY}` and `{AFFINITY}`")))
     };
+
     let read = for_each_member(text, |name, value| {
         if taken.is_ok() {
             taken = take(name, value);
@@ -158,6 +173,7 @@ impl KeyMembers {
             return Err(Error::invalid("the key or its affinity is given twice, with different values")
                 .hint("give each once"));
         }
+
         let name = map.key_name.as_deref().unwrap_or(KEY);
         let key = key_text(name, self.key)?
             .ok_or_else(|| Error::invalid(format!("the key `{name}` is missing")))?;
@@ -189,13 +205,14 @@ pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>)
         Error::invalid(format!("failed to parse the batch: {reason}"))
             .hint("a batch is a JSON array of rows or keys")
     };
+
     let split = with_bare_words(body, |text| {
         let List::<&RawValue, MAX_BATCH_ROWS>(elements) = serde_json::from_slice(text)?;
         let texts: Vec<&[u8]> = elements.into_iter().map(|element| element.get().as_bytes()).collect();
-        Ok(match texts.iter().any(|text| text.len() > MAX_FRAME_BYTES) {
-            true => Err(refuse(format!("an element has more than {MAX_FRAME_BYTES} bytes"))),
-            false => read(&texts),
-        })
+        if texts.iter().any(|text| text.len() > MAX_FRAME_BYTES) {
+            return Ok(Err(refuse(format!("an element has more than {MAX_FRAME_BYTES} bytes"))));
+        }
+        Ok(read(&texts))
     });
     split.map_err(|error| refuse(error.to_string()))?
 }

@@ -1,4 +1,8 @@
 //! JSON responses, whole or streamed. The form of a row is in [`embergrid_service::row_json`].
+//!
+//! A response with many rows is not built as one value. Its rows are serialized as they come, into [`Page`]s.
+//! The object around them, the *envelope*, is serialized with an empty array as its last member. Its closing
+//! `]}` is cut off, the pages are appended, and it is closed again.
 
 use std::future::ready;
 
@@ -60,6 +64,7 @@ impl Page {
         write(&mut text, envelope)?;
         debug_assert!(text.ends_with(b"[]}"));
         text.truncate(text.len() - CLOSE.len());
+        // Skip the comma before the first element.
         text.extend_from_slice(self.0.get(1..).unwrap_or_default());
         Ok(text)
     }

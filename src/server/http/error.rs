@@ -1,4 +1,4 @@
-//! Errors as HTTP responses.
+//! Errors as HTTP responses: the class of an error decides the status, and the body describes it as JSON.
 
 use axum::{
     Json,
@@ -53,6 +53,7 @@ impl IntoResponse for Refusal {
             Class::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Class::Outdated => StatusCode::PRECONDITION_FAILED,
         };
+
         let body = Json(to_json(&error));
         match error.class {
             Class::Overloaded => (code, [(RETRY_AFTER, RETRY_AFTER_SECONDS)], body).into_response(),

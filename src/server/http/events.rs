@@ -1,4 +1,8 @@
-//! Subscriptions as server-sent events. The id of an event is the token that resumes after it.
+//! Subscriptions as server-sent events.
+//!
+//! A subscription is a continuous query: a snapshot of the matching rows, and then every change. The id of an
+//! event is a token that holds the position in every partition. A client that reconnects sends it back as
+//! `Last-Event-ID`, and resumes after that event.
 
 use std::convert::Infallible;
 
@@ -40,12 +44,15 @@ pub(super) async fn subscribe(call: Call) -> Result<Response> {
     let last_id = call.headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
     let from = last_id.as_deref().filter(|id| !id.is_empty()).or(call.text(parameter::FROM));
     let snapshot = call.parse(parameter::SNAPSHOT)?.unwrap_or(true);
+
     let names = call.text(parameter::KINDS).into_iter().flat_map(|names| names.split(','));
     let kinds: Vec<i32> = names.map(|name| event_kind(name).map(i32::from)).collect::<Result<_>>()?;
     let condition = call.condition()?;
     let kinds = event_kinds(&kinds)?;
+
     let request = Subscribe { map, condition: condition.as_deref(), kinds, from, snapshot };
     let events = call.service.subscribe(&call.caller, request, encode).await?;
+    // The status has been sent by now, so an error becomes the last event.
     let last = |error| vec![marker("error", &json!(error::to_json(&error)))];
     let events = events.flat_map(move |events| iter(events.unwrap_or_else(last))).map(Ok::<_, Infallible>);
     Ok((UNBUFFERED, Sse::new(events).keep_alive(KeepAlive::default())).into_response())
@@ -62,7 +69,11 @@ fn encode(notice: Notice, map: &MapView, subscription: &mut Subscription) -> Res
         Notice::Overrun { partition } => vec![marker("overrun", &json!({ "partition": partition }))],
         Notice::Unavailable { partition } => vec![marker("unavailable", &json!({ "partition": partition }))],
     };
-    if let Some((last, token)) = events.last_mut().zip(subscription.token()) {
+
+    let token = subscription.token();
+    if let Some(last) = events.last_mut()
+        && let Some(token) = token
+    {
         *last = std::mem::take(last).id(token);
     }
     Ok(events)
@@ -80,6 +91,7 @@ fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::E
         EventKind::Updated => ("updated", row),
         EventKind::Removed => ("removed", None),
     };
+
     let new = row.map(|row| Stored::of_record(map, row)).transpose()?;
     let change =
         Change::new(partition, event.version, new, Old::of_record(map, event.old.as_ref())?, event.cause);

@@ -1,4 +1,5 @@
-//! Explanations of scores: for a stored row, or for a batch of JSON rows.
+//! The HTTP requests that explain a score, by how much each feature has contributed to it: for a stored row,
+//! or for a batch of JSON rows.
 
 use axum::response::Response;
 use embergrid_node::runtime::RowsToExplain;
@@ -22,6 +23,7 @@ pub(super) async fn rows(call: Call) -> Result<Response> {
     let model = call.service.model_to_explain(&call.caller, call.segment("model"))?;
     let Packed { schema, rows, memory } =
         pack_batch(&call.service, &call.caller, &model, call.batch_body().await?).await?;
+
     let explain_from = |first: usize| {
         let output = call.text(parameter::SCORE).map(str::to_owned);
         let schema = schema.clone();
@@ -32,12 +34,14 @@ pub(super) async fn rows(call: Call) -> Result<Response> {
             RowsToExplain { output, schema, rows, first_row: first as u64 },
         )
     };
+    // One call may explain fewer rows than it is offered, so continue after the last one that it has.
     let mut explanation = explain_from(0).await?;
     while explanation.rows.len() < rows.len() {
         let next = explain_from(explanation.rows.len()).await?;
         memory.take(next.approximate_bytes())?;
         explanation.rows.extend(next.rows);
     }
+
     let text = offload(explanation.approximate_bytes(), move || {
         let mut text = Vec::new();
         encode::write(&mut text, &explanation).map(|()| text)

@@ -1,4 +1,14 @@
 //! Health checks and metrics, for orchestrators that start and stop nodes.
+//!
+//! Each of the four checks answers 200, or 503 with a reason:
+//!
+//! - *live*: the process answers.
+//! - *ready*: the node can serve clients.
+//! - *started*: a rolling restart may go on to the next node.
+//! - *safe to stop*: stopping this node loses neither rows nor the quorum.
+//!
+//! The *control group* is the Raft group that keeps the cluster's metadata. A *bad link* is a broken network
+//! path between two live nodes. An *in-sync* replica has every committed write of its partition.
 
 use std::sync::Arc;
 
@@ -70,6 +80,7 @@ pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     if health.is_serving() {
         return None;
     }
+
     let cause =
         grid.lost_majority().unwrap_or_else(|| "`embergrid cluster status` has the details".to_owned());
     let [unavailable, lost] = [Health::Unavailable, Health::Lost].map(|of| health.count(of));
@@ -120,6 +131,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if !grid.holds_rollout() {
         return None;
     }
+
     let catalog = grid.catalog();
     if grid.leader().is_none() || !catalog.is_up(grid.me()) {
         return Some("the node has no connection to a leader of the control group".to_owned());
@@ -131,6 +143,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if !grid.unavailable_models().is_empty() && catalog.members().count() > 1 {
         return Some("this node cannot load a model; `embergrid cluster status` names it".to_owned());
     }
+
     let holdup = match grid.health().holdup(&catalog, grid.me())? {
         Holdup::MissingVote => {
             return Some(
@@ -156,13 +169,15 @@ fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
     };
     let crowded = catalog.members().filter(|member| is_crowded(member.node.id));
     let names: Vec<&str> = crowded.map(|member| member.node.name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "; there is no memory for more replicas at {}: remove rows, add a node or raise `node.memory_limit`, or set \
-             `node.hold_rollout = false` to proceed at the risk of losing rows",
-            names.join(", ")
-        )
-    })
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "; there is no memory for more replicas at {}: remove rows, add a node or raise \
+     `node.memory_limit`, or set `node.hold_rollout = false` to proceed at the risk of losing rows",
+        names.join(", ")
+    ))
 }
 
 pub(crate) fn not_started(reason: &str) -> Response {
@@ -176,9 +191,11 @@ pub(super) fn safe_to_stop(service: &Service) -> Response {
     let health = service.grid().health();
     let me = service.grid().me();
     let has_leader = service.grid().leader().is_some();
+
     // A single-node cluster restarts from its disk, and has no other node to wait for.
     let is_kept = catalog.members().all(|member| member.node.id == me && member.is_durable());
     let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
+
     let reason = match rows(service, &alone) {
         Ok(0) => match vote_is_needed(&catalog, &health, me, has_leader) {
             None => return probe(Check::SafeToStop, None),
@@ -224,6 +241,7 @@ fn held_alone(catalog: &Catalog, health: &ClusterHealth, node: NodeId) -> Vec<Pa
     (0..).map(PartitionId).zip(catalog.configurations()).filter_map(is_alone).collect()
 }
 
+/// The number of rows in these partitions, over all maps.
 fn rows(service: &Service, partitions: &[PartitionId]) -> Result<u64> {
     let view = service.grid().view();
     let of = |partition: &PartitionId| {
@@ -237,11 +255,13 @@ pub(super) async fn metrics(call: Call) -> Result<Response> {
     grid.observe_enrichment().await;
     grid.observe_reasons().await;
     call.service.measure_connectors();
+
     let catalog = grid.catalog();
     // A map that cannot be counted now is left out rather than shown as empty.
     let maps = catalog
         .maps()
         .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.usage(map.id).ok()?)));
+
     let metrics = grid.metrics();
     metrics.observe(catalog.version.0, maps);
     measure(grid);
@@ -256,6 +276,7 @@ fn measure(grid: &Grid) {
     let present =
         nodes.filter(|node| !matches!(health.node(node.id), NodeState::Left | NodeState::Restarting));
     let clock = grid.clocks().get(&grid.me()).copied().unwrap_or_default();
+
     let rollouts = catalog.bindings().map(|binding| RolloutState {
         binding: &binding.name,
         is_stalled: binding
@@ -264,6 +285,7 @@ fn measure(grid: &Grid) {
             .is_some_and(|candidate| candidate.is_stalled(grid.time_of_day())),
         rolled_back_at: catalog.last_guard_rollback(&binding.name),
     });
+
     let backups = catalog.backup_schedules().values().map(|schedule| {
         let since = schedule.last.as_ref().map_or(schedule.applied_at, |last| last.at);
         BackupState {
@@ -277,6 +299,7 @@ fn measure(grid: &Grid) {
             is_failing: schedule.error.is_some(),
         }
     });
+
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
@@ -307,6 +330,7 @@ fn verification_state(grid: &Grid, catalog: &Catalog, map: &Map) -> Option<Verif
         check: check.name(),
         share: found.share(),
     });
+
     let age_ms = grid.time_of_day().0.saturating_sub(last_done.unwrap_or(oldest).started_at.0).max(0);
     Some(VerificationState {
         map: map.name.clone(),

@@ -1,4 +1,7 @@
-//! The routes that a client uses before it has a token.
+//! The routes that a client uses before it has an access token.
+//!
+//! One tells it whether it needs a token, and which OpenID Connect providers issue them. The other completes
+//! a login at such a provider, by exchanging the authorization code for the token.
 
 use axum::{
     Json,
@@ -55,12 +58,18 @@ fn log_in(authenticator: &Authenticator, request: Request) -> BoxFuture<'_, Resu
     async move {
         let (head, body) = request.into_parts();
         let address = authenticator.check_transport(&head)?;
+
         let body = to_bytes(body, MAX_BODY_BYTES).await;
-        let body = body.map_err(|_| Error::invalid(format!("the body of a login has at most {MAX_BODY_BYTES} bytes")))?;
-        // The parser's message could quote the code.
+        let body = body
+            .map_err(|_| Error::invalid(format!("the body of a login has at most {MAX_BODY_BYTES} bytes")))?;
+        // The parser's own message is dropped, because it could quote the secret authorization code.
         let grant = serde_json::from_slice(&body).map_err(|_| {
-            Error::invalid("expected JSON with the texts `provider`, `code`, `code_verifier`, `redirect_uri` and `nonce`")
+            Error::invalid(
+                "expected JSON with the texts `provider`, `code`, `code_verifier`, `redirect_uri` and \
+                 `nonce`",
+            )
         })?;
+
         let token = authenticator.service.log_in(address, grant).await?.reveal();
         Ok(([(CACHE_CONTROL, "no-store")], Json(LoggedIn { token })).into_response())
     }

@@ -1,4 +1,4 @@
-//! HTTP: rows and definitions as JSON, inference, metrics, health.
+//! The HTTP side of the client port: rows and definitions as JSON, inference, metrics and health checks.
 //!
 //! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the
 //! [OpenAPI](openapi) description and the reference are all made from it.
@@ -70,6 +70,7 @@ pub(super) fn routes(authenticator: &Arc<Authenticator>) -> Router {
     })
 }
 
+/// Runs the handler of a route. For a guarded route, it first authenticates the caller and checks the grant.
 async fn dispatch(
     route: &'static Route,
     service: Arc<Service>,
@@ -84,14 +85,16 @@ async fn dispatch(
             let caller = authenticator.caller(&head).await?;
             let admitted = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await;
             let mut call = admitted.map_err(|error| service.disclose(&caller, error))?;
+
             let as_text = call.flag(parameter::BIG_INTEGERS_AS_TEXT)?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
-                // With its body unread, the connection would be reset, and the client might miss the
-                // response.
+                // The map does not have the layout that the request expects. The body is read all the same:
+                // otherwise the connection would be reset, and the client might miss the response.
                 Ok(false) => call.batch_body().await.and(Err(layout_changed())),
                 Err(error) => Err(error),
             };
+
             let response = response.map_err(|error| service.disclose(&caller, error))?;
             Ok(if as_text { big_integers::as_text(response) } else { response })
         }
@@ -105,10 +108,7 @@ fn layout_changed() -> Error {
 
 /// A refusal in the protocol of the request.
 pub(super) fn refusal(error: Error, is_grpc: bool) -> Response {
-    match is_grpc {
-        true => to_status(error).into_http::<axum::body::Body>(),
-        false => Refusal(error).into_response(),
-    }
+    if is_grpc { to_status(error).into_http::<axum::body::Body>() } else { Refusal(error).into_response() }
 }
 
 /// Refuses an unknown path, in the protocol of the request.
@@ -117,6 +117,7 @@ pub(super) async fn unknown(method: Method, uri: Uri, headers: HeaderMap) -> Res
         let status = Status::unimplemented(format!("this node has no call {}", uri.path()));
         return status.into_http::<axum::body::Body>();
     }
+
     let error = Error::not_found(format!("there is nothing at {method} {}", uri.path()))
         .hint(format!("{}; /openapi.json describes all paths", likely_path(uri.path())));
     Refusal(error).into_response()

@@ -1,4 +1,7 @@
-//! The deployment of a model from a multipart form.
+//! Deploys a version of a model over HTTP.
+//!
+//! The files arrive as a multipart form, and the options as query parameters. They are collected in memory,
+//! up to a limit, and handed to the deployment as one [`Package`].
 
 use std::collections::BTreeMap;
 
@@ -46,6 +49,7 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
         package(&call).boxed(),
     )
     .await;
+
     let Deployed { name, version, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
     let digest = digest.to_string();
     respond(&DeployedModel { name, version, digest, alias, nodes, inherited_from, changes, drift })
@@ -56,8 +60,11 @@ async fn package(call: &Call) -> Result<Package> {
     let alias = call.text(parameter::ALIAS).map(str::to_owned);
     let trained_until = call.text(parameter::TRAINED_UNTIL).map(Training::parse_end).transpose()?;
     let force = call.flag(parameter::FORCE)?;
+
     let Upload { mut files } = receive(call).await?;
+    // Check the grant again, because the token may have been revoked during the upload.
     call.check(Need::Deploy)?;
+
     let reference =
         call.text(parameter::REFERENCE).map(|path| take_reference(&mut files, path, false)).transpose()?;
     let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();
@@ -67,7 +74,8 @@ async fn package(call: &Call) -> Result<Package> {
             Error::invalid(format!("the upload has {} files and no {MANIFEST}", files.len())).hint(UPLOAD)
         );
     }
-    // A manifest names the model's file itself.
+
+    // Without a manifest, the only file is the model. A manifest names the model's file itself.
     let model_file = files.keys().next().cloned().unwrap_or_default();
     Ok(Package {
         name: call.segment("model").to_owned(),
@@ -87,16 +95,19 @@ async fn receive(call: &Call) -> Result<Upload> {
         |error: multer::Error| Error::invalid(format!("failed to read the upload: {error}")).hint(UPLOAD);
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok());
     let boundary = multer::parse_boundary(content_type.unwrap_or_default()).map_err(refuse)?;
+
     let limits = call.service.limits();
     let with_framing =
         SizeLimit::new().whole_stream(limits.model_bytes.saturating_add(limits.frame_bytes) as u64);
     let body = call.take_body().into_data_stream();
     let mut form = Multipart::with_constraints(body, boundary, Constraints::new().size_limit(with_framing));
+
     let mut files = IncomingFiles::new(limits.model_bytes);
     let mut paths = Vec::new();
     while let Some(mut part) = form.next_field().await.map_err(refuse)? {
         let path = part.file_name().map(str::to_owned).filter(|path| !paths.contains(path));
         let path = path.ok_or_else(|| Error::invalid("each part needs a distinct file name").hint(UPLOAD))?;
+        // This creates the file even if the part is empty.
         files.append(path.clone(), &[])?;
         while let Some(piece) = part.chunk().await.map_err(refuse)? {
             files.append(path.clone(), &piece)?;

@@ -1,4 +1,7 @@
-//! The OpenAPI description, derived from the table of routes and the types that it names.
+//! The OpenAPI description that is served at `/openapi.json`.
+//!
+//! It is derived from the table of routes, and from the JSON schemas of the types that the table names, so it
+//! cannot drift from the router. It is built on the first request.
 
 use std::sync::LazyLock;
 
@@ -31,6 +34,7 @@ fn description() -> Value {
     for route in table() {
         paths[route.path][route.method.to_lowercase()] = schemas.operation(route);
     }
+
     let token =
         json!({ "type": "http", "scheme": "bearer", "description": "Needed once the cluster has users." });
     json!({
@@ -62,7 +66,10 @@ impl Schemas {
                 (json!({ "operationId": id }), self.parameters(route))
             }
         };
-        parameters.extend(route.path.contains("{map}").then(|| self.optional("header", &IF_MAP_LAYOUT)));
+
+        if route.path.contains("{map}") {
+            parameters.push(self.optional("header", &IF_MAP_LAYOUT));
+        }
         operation["parameters"] = parameters.into();
         operation["summary"] = route.says.replace(['[', ']'], "").into();
         operation["responses"] = self.responses(route);
@@ -70,6 +77,7 @@ impl Schemas {
             let schema = schema(&mut self.requests).to_value();
             operation["requestBody"] = request_body(media_type, &schema, resolve(&self.requests, &schema));
         }
+
         if let Some(grants) = grants(route) {
             let text = operation["description"].as_str().unwrap_or_default();
             operation["description"] = format!("{text}\n\n{grants}").trim().into();
@@ -89,8 +97,10 @@ impl Schemas {
         for query in QUERY.iter().filter(|query| route.parameters.contains(&query.name)) {
             parameters.push(self.optional("query", query));
         }
-        for header in IDEMPOTENCY_HEADERS.iter().filter(|_| route.is_keyed) {
-            parameters.push(self.optional("header", header));
+        if route.is_keyed {
+            for header in IDEMPOTENCY_HEADERS {
+                parameters.push(self.optional("header", header));
+            }
         }
         parameters
     }
@@ -108,7 +118,7 @@ impl Schemas {
             let is_admin = matches!(route.handler, Handler::Guarded(Need::Admin(_), _));
             let may_lack_body = status == 204 || is_admin && may_be_empty(resolve(&self.responses, &schema));
             response["description"] =
-                StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason()).into();
+                StatusCode::from_u16(status).ok().and_then(|code| code.canonical_reason()).into();
             response["content"][media_type]["schema"] = schema;
             if may_lack_body {
                 responses["204"] = json!({ "description": "No Content" });
@@ -121,9 +131,16 @@ impl Schemas {
     fn finish(mut self) -> Value {
         let variant = |kind: &&dyn ResourceKind| {
             let (spec, status) = kind.schemas(&mut self.requests);
-            json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec.to_value(), "status": status.to_value() } })
+            json!({
+                "properties": {
+                    "kind": { "const": kind.name() },
+                    "spec": spec.to_value(),
+                    "status": status.to_value()
+                }
+            })
         };
         let variants = kinds().iter().map(variant).collect();
+
         let mut schemas = self.responses.take_definitions(true);
         schemas["Resource"]["oneOf"] = variants;
         for (name, schema) in self.requests.take_definitions(true) {
@@ -148,13 +165,16 @@ fn admin_operation(route: &Route, call: &AdminRoute) -> (Value, Vec<Value>) {
         let is_required = call.request["required"].as_array().is_some_and(|all| all.contains(&name.into()));
         if has_body && !call.is_in_path(name) {
             body["properties"][name] = schema.clone();
-            required.extend(is_required.then_some(name));
+            if is_required {
+                required.push(name);
+            }
         } else {
             let location = if call.is_in_path(name) { "path" } else { "query" };
             let description = schema["description"].as_str().unwrap_or_default();
             parameters.push(parameter(location, name, description, schema.clone(), is_required));
         }
     }
+
     let mut operation =
         json!({ "operationId": route.name, "tags": ["Admin"], "description": call.request["description"] });
     if body.get("properties").is_some() {
@@ -172,6 +192,7 @@ fn parameter(location: &str, name: &str, description: &str, mut schema: Value, i
     if name == "kind" {
         schema["enum"] = kinds().iter().map(|kind| kind.name()).collect();
     }
+
     let mut parameter =
         json!({ "name": name, "in": location, "required": is_required, "description": description });
     // With a plain `schema`, an object would be spread over one query parameter for each member.

@@ -1,4 +1,8 @@
-//! The parameters of all routes but the administrative calls. Their descriptions are written for users.
+//! The query parameters, path segments and headers of all HTTP routes but the administrative calls.
+//!
+//! Each is declared once. The table of routes lists the constants that a route takes, and handlers read
+//! values through them. The descriptions, including the doc comments in `query!`, go into the OpenAPI
+//! document, and are written for users.
 
 use std::{collections::BTreeMap, marker::PhantomData, num::NonZeroU64, ops::Deref};
 
@@ -141,14 +145,17 @@ pub(super) const IF_MAP_LAYOUT: Parameter = Parameter::of::<String>(
 pub(super) const IDEMPOTENCY_HEADERS: &[Parameter] = &[
     Parameter::of::<String>(
         IdempotencyKey::HEADERS[0],
-        "Up to 255 visible ASCII characters that make a retry safe: for 5 minutes by default, a repeat by the same user gets the first answer for each row.",
+        "Up to 255 visible ASCII characters that make a retry safe: for 5 minutes by default, a repeat by \
+         the same user gets the first answer for each row.",
     ),
     Parameter::of::<NonZeroU64>(
         IdempotencyKey::HEADERS[1],
-        "For a client that keeps one key and counts its writes from 1: the number of this write, or of a batch's first element.",
+        "For a client that keeps one key and counts its writes from 1: the number of this write, or of a \
+         batch's first element.",
     ),
     Parameter::of::<NonZeroU64>(
         IdempotencyKey::HEADERS[2],
-        "With `Idempotency-Number`: the client will not repeat a lower number, so the grid drops those answers.",
+        "With `Idempotency-Number`: the client will not repeat a lower number, so the grid drops those \
+         answers.",
     ),
 ];

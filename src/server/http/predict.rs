@@ -36,10 +36,13 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let model = call.service.model_to_predict(&call.caller, call.segment("model"))?;
     let Packed { schema, rows, memory: _memory } =
         pack_batch(&call.service, &call.caller, &model, call.batch_body().await?).await?;
+
+    // Reserve the likely size of the response before any row is scored.
     let response = call.service.request_memory(&call.caller);
     response.take(
         rows.len() * model.outputs.iter().map(|output| NUMBER_BYTES * output.elements.len()).sum::<usize>(),
     )?;
+
     let mut page = Page::default();
     let mut done = 0;
     while done < rows.len() {
@@ -78,7 +81,7 @@ pub(crate) async fn pack_batch(
     packing.await
 }
 
-/// Members that are not features are ignored.
+/// Infers a schema for the JSON rows, and packs them by it. Members that are not features are ignored.
 fn pack(model: &ModelVersion, texts: &[&[u8]], memory: Reservation) -> Result<Packed> {
     let schema = Arc::new(infer_schema(model, texts)?);
     let pack = |(at, text): (usize, &&[u8])| {
@@ -129,6 +132,7 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
         input.features.iter().enumerate().map(move |(at, name)| (name.as_str(), Feature::new(input, at)))
     });
     let mut features: BTreeMap<&str, Feature> = features.collect();
+
     for (at, text) in texts.iter().enumerate() {
         let read = for_each_member(text, |name, value| {
             if let Some(feature) = features.get_mut(name) {
@@ -137,6 +141,7 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
             }
         });
         read.map_err(|error| Error::invalid(format!("row {at} is not a JSON object: {error}")))?;
+
         for (name, feature) in &features {
             if feature.last_row != Some(at) {
                 return Err(Error::invalid(format!("row {at} lacks the feature `{name}`"))
@@ -148,9 +153,10 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
                 .map_err(|error| error.within(format_args!("row {at}: the feature `{name}`")))?;
         }
     }
+
     let columns = features
         .into_iter()
-        .map(|(name, it)| Ok(Column::new(name, it.values.feature_kind(it.input)?).nullable()));
+        .map(|(name, feature)| Ok(Column::new(name, feature.values.feature_kind(feature.input)?).nullable()));
     Schema::new(SchemaId(0), columns.collect::<Result<_>>()?)
 }
 

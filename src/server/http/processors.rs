@@ -1,4 +1,7 @@
-//! Calls of entry processors.
+//! The HTTP routes that call an entry processor, on one key or on a batch of keys.
+//!
+//! An entry processor is a user's WebAssembly module that reads and changes one row atomically, on the node
+//! that owns it. Its argument is passed on as JSON text.
 
 use axum::response::Response;
 use embergrid_api::resource::processor::check_argument;
@@ -23,7 +26,10 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST invoke", "/v1/maps/{map}/rows/{key}/invoke", Need::Update, invoke)
             .keyed()
-            .says("Runs a processor on the key, atomically. Returns its value, and the scores of a row that it writes.")
+            .says(
+                "Runs a processor on the key, atomically. Returns its value, and the scores of a row that it \
+                 writes.",
+            )
             .query(&[&AFFINITY, &DEADLINE_MS])
             .takes::<Invoke>()
             .gives::<Keyed<Invoked>>(200),
@@ -70,6 +76,7 @@ struct BatchInvoke {
 async fn invoke_all(call: Call) -> Result<Response> {
     let BatchInvoke { processor, argument, keys } = call.json().await?;
     call.service.check_processor(&processor, call.idempotency_key)?;
+
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Invoked::of_outcome(map, &done.written()?)?));
     batch::on_keys(

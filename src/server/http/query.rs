@@ -1,4 +1,7 @@
-//! Queries and counts.
+//! The HTTP requests that list or count the rows of a map that satisfy a SQL condition.
+//!
+//! The service yields the same pages of packed rows as for gRPC. Each is converted to JSON as the client
+//! reads it.
 
 use axum::response::Response;
 use embergrid_client::wire::v1::{self, keyed_row};
@@ -23,6 +26,7 @@ pub(super) async fn rows(call: Call) -> Result<Response> {
     let map = call.map()?;
     let limit = call.parse(parameter::LIMIT)?.unwrap_or(u64::MAX);
     let condition = call.condition()?.unwrap_or_default().into_owned();
+
     let Call { service, caller, .. } = call;
     let replies =
         service.query(&caller, Query { map: map.clone(), condition, limit, form: RowForm::Packed })?;

@@ -1,5 +1,8 @@
-//! Shorthands for the calls on resources: paths for maps, models and bindings, and `PUT` for an apply of one
-//! resource.
+//! REST shorthands for the administrative calls on resources.
+//!
+//! A *resource* is an object that users define, such as a map, a model or a binding (which scores a map's
+//! rows with a model). The general calls list, get, apply and delete resources of any kind. The handlers here
+//! translate paths such as `/v1/maps/{map}` into those calls; a `PUT` applies one resource.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +71,7 @@ pub(super) async fn delete(call: Call) -> Result<Response> {
     )
 }
 
-/// Without a body the map is plain.
+/// Creates or changes a map. Without a body the map is plain: it holds bytes, and has no schema.
 pub(super) async fn put_map(call: Call) -> Result<Response> {
     let text = Some(text(&call).await?).filter(|text| !text.is_empty());
     let text = text.unwrap_or_else(|| r#"kind = "plain""#.to_owned());

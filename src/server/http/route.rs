@@ -1,4 +1,8 @@
-//! A route: method and path, the grant that it needs, its handler and its description.
+//! The definition of an HTTP route: method and path, the grant (permission) that it needs, its handler and
+//! its description.
+//!
+//! The table of routes builds these with the methods of [`Route`]. The router, the OpenAPI document and the
+//! reference page are all made from them.
 
 use axum::{extract::Request, http::Method, response::Response, routing::MethodFilter};
 use embergrid_api::admin::{Access, Effect};
@@ -47,7 +51,7 @@ type Answer = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response>> + Send + 
 pub(super) enum Handler {
     /// Open to all clients, without a token.
     Open(fn(&Service) -> Response),
-    /// The same for a handler that reads the request.
+    /// Open to all clients too, for a handler that reads the request.
     Anonymous(fn(&Authenticator, Request) -> BoxFuture<'_, Result<Response>>),
     /// Called after the caller's grant has been checked.
     Guarded(Need, Answer),
@@ -87,11 +91,13 @@ impl Route {
     }
 
     pub(super) fn with(name: &'static str, path: &'static str, handler: Handler) -> Self {
+        // Every route that can return values of rows takes the parameter `big_integers_as_text`.
         let is_about_rows = path.starts_with("/v1/")
             && matches!(
                 handler,
                 Handler::Guarded(Need::Read | Need::Write | Need::Update | Need::Select | Need::Predict, _)
             );
+
         Route {
             name,
             method: name.split(' ').next().unwrap_or_default(),
@@ -120,10 +126,14 @@ impl Route {
 
     /// Whether it changes nothing, so that an idempotency key makes no difference.
     pub(super) fn is_read(&self) -> bool {
-        self.method == "GET"
-            || matches!(self.handler, Handler::Guarded(Need::Admin(route), _) if route.endpoint.info.effect == Effect::Read)
-            || self.path.starts_with("/v2/")
-            || matches!(self.handler, Handler::Guarded(Need::Read | Need::Select | Need::Predict, _))
+        if self.method == "GET" || self.path.starts_with("/v2/") {
+            return true;
+        }
+        match self.handler {
+            Handler::Guarded(Need::Admin(route), _) => route.endpoint.info.effect == Effect::Read,
+            Handler::Guarded(Need::Read | Need::Select | Need::Predict, _) => true,
+            _ => false,
+        }
     }
 
     pub(super) fn takes<T: JsonSchema>(self) -> Self {

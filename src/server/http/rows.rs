@@ -1,4 +1,8 @@
-//! Requests about one row.
+//! The handlers of HTTP requests about one row, or about the rolling features of one entity.
+//!
+//! Each reads the map, the key and the options from a [`Call`] whose grant has been checked, calls the
+//! service, and encodes the outcome as JSON. *Rolling features* are aggregates over the earlier events of an
+//! *entity*, such as a card.
 
 use std::{num::NonZeroU64, str::FromStr, sync::Arc};
 
@@ -46,9 +50,11 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let put = put_options(&call)?;
     let want_old = call.flag(parameter::OLD)?;
     let options = write_options(&call)?;
+
     // The body is read last, so that no memory is spent on a request that is refused anyway.
     let put = v1::PutOp { value: value(&call, &map).await?, want_old, ..put };
     let outcome = call.service.put(&call.caller, &map, &key, put, options).await?;
+
     let map = call.service.for_reply(&map, &outcome);
     let written = written(&map, &key, &outcome)?;
     let old = want_old.then(|| Old::of_record(&map, outcome.old.as_ref())).transpose()?;
@@ -86,6 +92,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     respond(&keyed(&key, Stored::of_update(&call.service.latest(&map), &outcome)?))
 }
 
+/// A dry run of a put: returns the row with the features and scores that it would get, and stores nothing.
 pub(super) async fn predict(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let value = value(&call, &map).await?;
@@ -171,6 +178,7 @@ pub(super) async fn set_ttl(call: Call) -> Result<Response> {
     respond(&keyed(&key, Versioned { version: outcome.version }))
 }
 
+/// The map and the key that the request names.
 pub(super) fn locate(call: &Call) -> Result<(Arc<MapView>, Key)> {
     let map = call.map()?;
     let key = Key::parse(call.segment("key"), map.map.key_kind, call.text(parameter::AFFINITY))?;
@@ -207,14 +215,17 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
             return Err(Error::invalid("an absent row has no version").hint(CONDITIONS));
         }
     };
+
     let mode = match (mode, call.flag(parameter::RESCORE)?) {
         (PutMode::Always, false) => PutMode::Always,
         (PutMode::Always, true) => PutMode::Rescore,
+        // A condition reveals something about the stored row, so it needs the grant to read too.
         (conditional, false) => call.check(Need::Update).map(|()| conditional)?,
         (_, true) => {
             return Err(Error::invalid("a put with `rescore` takes no condition").hint("omit one of them"));
         }
     };
+
     let ttl_ms = call.parse(parameter::TTL_MS)?.map_or(0, NonZeroU64::get);
     Ok(v1::PutOp { mode: mode.into(), expected_version, ttl_ms, ..Default::default() })
 }
@@ -222,7 +233,8 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
 const CONDITIONS: &str = "give one of `?if=absent`, `?if=present` and `?if_version=N`";
 
 fn expected_version(call: &Call) -> Result<Option<u64>> {
-    // Ignoring them would turn a conditional write into an unconditional one.
+    // HTTP's own conditions are refused. Ignoring them would turn a conditional write into an unconditional
+    // one.
     if call.headers.contains_key(IF_MATCH) || call.headers.contains_key(IF_NONE_MATCH) {
         return Err(
             Error::invalid("rows have no entity tags for `if-match` or `if-none-match`").hint(CONDITIONS)

@@ -1,4 +1,7 @@
-//! Samples of the rows that were written last.
+//! The HTTP route that returns a sample of the rows that were written to a map most recently.
+//!
+//! The service draws the sample. This file reads the options, and encodes the rows with the requested
+//! columns.
 
 use std::time::Duration;
 
@@ -62,6 +65,7 @@ async fn sample(call: Call) -> Result<Response> {
         limit: call.parse(SIZE)?.unwrap_or(DEFAULT_LIMIT),
     };
     let sample = call.service.sample(&call.caller, &map, options).await?;
+
     let map = call.service.latest(&map);
     let bytes = sample.rows.iter().map(|row| row.record.size()).sum();
     let text = offload(bytes, move || encode_sample(&map, &sample, columns.as_deref())).await?;
@@ -84,6 +88,7 @@ fn known_columns(map: &MapView, names: &str) -> Result<Vec<String>> {
 fn encode_sample(map: &MapView, sample: &Sample, columns: Option<&[String]>) -> Result<Vec<u8>> {
     let keys: Vec<Key> =
         sample.rows.iter().map(|row| Ok(Key::from_packed(row.record.key())?)).collect::<Result<_>>()?;
+
     let mut rows = Vec::with_capacity(keys.len());
     for (key, row) in keys.iter().zip(&sample.rows) {
         let mut stored = Stored::of_record(map, &row.record)?;
@@ -93,6 +98,7 @@ fn encode_sample(map: &MapView, sample: &Sample, columns: Option<&[String]>) -> 
         }
         rows.push(keyed(key, SampledRow { written_at: row.written_at.to_string(), stored }));
     }
+
     let mut text = Vec::new();
     encode::write(
         &mut text,

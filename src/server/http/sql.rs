@@ -1,4 +1,8 @@
-//! `SELECT` over HTTP: the columns once, then each row as an array.
+//! `SELECT` over HTTP.
+//!
+//! The request has the statement, the values of its placeholders, and *lookups*: rows that are read first,
+//! and whose columns become further parameters. The response is streamed. It names the columns once, and then
+//! has each row as an array.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +23,9 @@ use super::{
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(extend("examples" = [{"statement": "SELECT count(*) FROM payments WHERE amount > :min", "parameters": {"min": 100}}]))]
+#[schemars(extend("examples" = [
+    {"statement": "SELECT count(*) FROM payments WHERE amount > :min", "parameters": {"min": 100}}
+]))]
 pub(super) struct Sql {
     statement: String,
     /// The values of the statement's placeholders `:name`.
@@ -71,9 +77,11 @@ pub(super) async fn run(call: Call) -> Result<Response> {
     parameters.check()?;
     let memory = call.service.request_memory(&call.caller);
     memory.take(parameters.bytes())?;
+
     let lookups = lookups.into_iter().map(|(name, Object(lookup))| lookup.resolve(&call, name));
     let query = SqlQuery { statement, parameters, lookups: lookups.collect::<Result<_>>()? };
     let SqlResult { columns, models, first, rest } = call.service.sql(&call.caller, query).await?;
+
     let width = columns.len();
     let columns =
         columns.iter().map(|column| ResultColumn { name: &column.name, r#type: column.kind.to_string() });
@@ -85,6 +93,7 @@ pub(super) async fn run(call: Call) -> Result<Response> {
     )
 }
 
+/// Converts a batch of the result, a flat sequence of values, into JSON rows of `width` values each.
 fn page(batch: &[u8], width: usize) -> Result<Page> {
     let mut page = Page::default();
     tuple::values(batch)?.chunks(width).try_for_each(|row| page.push(&row))?;

@@ -1,4 +1,8 @@
-//! The table of routes.
+//! The table of all HTTP routes, from which the router, the OpenAPI document and the reference page are made.
+//!
+//! An entry has a name that begins with its method, a path, the grant (permission) that it needs, and its
+//! handler. `says` describes it for users, `query` lists its parameters, `takes` and `gives` name the types
+//! of its request and response, and `keyed` lets it take an idempotency key.
 
 use std::sync::LazyLock;
 
@@ -61,8 +65,10 @@ fn one_row() -> Vec<Route> {
             .says("The row with its version, and which binding and model version scored it.")
             .query(&[&AFFINITY])
             .gives::<Keyed<Stored>>(200),
-        put("POST row")
-            .says("Writes the row in the body. Returns its version and the scores, and on request the previous row."),
+        put("POST row").says(
+            "Writes the row in the body. Returns its version and the scores, and on request the previous \
+             row.",
+        ),
         put("PUT row").says("Writes the row, as POST does."),
         Route::new("DELETE row", ROW, Write, rows::remove)
             .keyed()
@@ -91,11 +97,17 @@ fn one_row() -> Vec<Route> {
             .query(&[&AFFINITY, &SCORE])
             .gives::<Explanation>(200),
         Route::new("GET features", "/v1/maps/{map}/features/{entity}", Read, rows::features)
-            .says("The rolling features of an entity, or the context windows of another: what its next event would get.")
+            .says(
+                "The rolling features of an entity, or the context windows of another: what its next event \
+                 would get.",
+            )
             .query(&[&AT, &ENTITY])
             .gives::<rows::EntityFeatures>(200),
         Route::new("DELETE features", "/v1/maps/{map}/features/{entity}", Update, rows::forget)
-            .says("Forgets an entity: drops what rolling features and context windows keep of it. Its rows stay.")
+            .says(
+                "Forgets an entity: drops what rolling features and context windows keep of it. Its rows \
+                 stay.",
+            )
             .query(&[&ENTITY])
             .gives::<rows::Forgotten>(200),
         Route::new("POST forget", "/v1/maps/{map}/forget", Update, rows::forget_idle)
@@ -115,13 +127,18 @@ fn many_rows() -> Vec<Route> {
             .gives_each::<Written>(),
         Route::new("POST batch update", "/v1/maps/{map}/update", Update, batch::update)
             .keyed()
-            .says("Sets some columns of a batch of rows, and creates none. A key without a row is an error at its index.")
+            .says(
+                "Sets some columns of a batch of rows, and creates none. A key without a row is an error at \
+                 its index.",
+            )
             .query(&[&TIME_UNIT, &SKIP_ERRORS])
             .takes::<decode::Records>()
             .gives_each::<Written>(),
         Route::new("POST batch execute", "/v1/maps/{map}/execute", Update, batch::execute)
             .keyed()
-            .says("Runs a SQL update on the rows of a batch of keys, on each atomically. Returns the new rows.")
+            .says(
+                "Runs a SQL update on the rows of a batch of keys, on each atomically. Returns the new rows.",
+            )
             .takes::<batch::BatchExecute>()
             .gives_each::<Stored>(),
         Route::new("POST batch get", "/v1/maps/{map}/get", Read, batch::get)
@@ -233,9 +250,14 @@ fn deployed_models() -> Vec<Route> {
 }
 
 fn node() -> Vec<Route> {
-    const READY: &str = "200 when the node answers for any partition, itself or through another node, and is not drained because of a bad link; otherwise 503 with a `reason`.";
-    const STARTED: &str = "200 when a rollout may proceed: this node's replicas are complete, and every partition has as many copies as the nodes that are up allow; otherwise 503 with a `reason`.";
-    const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others keep a quorum; otherwise 503 with a `reason`.";
+    const READY: &str = "200 when the node answers for any partition, itself or through another node, and is \
+                         not drained because of a bad link; otherwise 503 with a `reason`.";
+    const STARTED: &str = "200 when a rollout may proceed: this node's replicas are complete, and every \
+                           partition has as many copies as the nodes that are up allow; otherwise 503 with a \
+                           `reason`.";
+    const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others keep a \
+                        quorum; otherwise 503 with a `reason`.";
+
     let live = |name, path| {
         Route::open(name, path, |_| health::live())
             .says("200 while the process answers.")
@@ -281,7 +303,7 @@ fn inference_server() -> Vec<Route> {
     ]
 }
 
-/// Each exists with and without a version.
+/// The Open Inference Protocol's routes for one model. Each exists with and without a version.
 fn inference_models() -> Vec<Route> {
     let metadata = |name, path| {
         Route::new(name, path, DescribeModel, inference::model)

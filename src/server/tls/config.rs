@@ -1,4 +1,4 @@
-//! Builds the TLS configuration from PEM files.
+//! Builds the rustls configuration of the client port from certificates and a key in PEM.
 
 use std::{fmt::Display, fs, path::Path, sync::Arc};
 
@@ -27,6 +27,7 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> R
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| {
         Error::invalid("the server's private key: the file contains no private key").hint(PEM_HINT)
     })?;
+
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::internal(format!("TLS: {error}")))?;
@@ -34,6 +35,7 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> R
         Some(ca_pem) => builder.with_client_cert_verifier(verifier(ca_pem, provider)?),
         None => builder.with_no_client_auth(),
     };
+
     let mut config = builder.with_single_cert(chain, key).map_err(|error| refuse(CERTIFICATE, &error))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)

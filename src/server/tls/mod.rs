@@ -62,7 +62,7 @@ struct Source {
     client_ca: Option<Vec<u8>>,
 }
 
-/// The origin of the server certificate.
+/// The provenance of the server certificate.
 #[derive(PartialEq)]
 enum CertificateSource {
     /// The operator's files.
@@ -108,6 +108,7 @@ impl Tls {
         if first != [HANDSHAKE] {
             return Ok(Either::Left(socket));
         }
+
         let acceptor = self.0.borrow().clone().ok_or(io::ErrorKind::ConnectionRefused)?;
         acceptor.accept(socket).await.map(|stream| Either::Right(Box::new(stream)))
     }
@@ -132,6 +133,7 @@ impl Renewal {
         if self.source.as_ref() == Some(&source) {
             return;
         }
+
         match source.as_ref().map_err(Error::clone).and_then(|source| self.acceptor(source)) {
             Ok(acceptor) => {
                 self.current.send_replace(Some(acceptor));

@@ -1,5 +1,8 @@
-//! One page of a backtest, at the primary of its partition. Its batches run on the score pool, at the
-//! priority of jobs.
+//! Computes one page of a backtest, at the primary of its partition.
+//!
+//! A backtest runs two revisions of a binding, the baseline and the candidate, on stored rows and compares
+//! their results. The node that coordinates it asks each partition for one page after another. The rows of a
+//! page are scored in short batches on the score pool, at the low priority of jobs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,15 +24,16 @@ use crate::{
 
 /// The CPU time that a batch should take, because the pool cannot preempt it.
 const BATCH_TIME: Duration = Duration::from_millis(1);
-/// A page takes no further batch after this time or so many rows, which bound its call and its size.
+/// A page takes no further batch after this many microseconds, which bounds the duration of its call.
 const PAGE_US: u64 = 1_000_000;
+/// A page takes no further batch after this many rows, which bounds its size.
 const PAGE_ROWS: u64 = 1 << 15;
 
 /// Asks for the next page of a partition.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TestPage {
     pub(crate) job: JobId,
-    /// The position of the page before (protocol rule 84).
+    /// The last key of the previous page; `None` for the first page (protocol rule 84).
     pub(crate) after: Option<Key>,
     /// Tests only the row of this version.
     pub(crate) only: Option<RowVersion>,
@@ -63,6 +67,7 @@ pub(crate) fn compile_backtest(catalog: &Catalog, job: &Job) -> Result<Backtest>
         return Err(Error::internal("the job is no backtest"));
     };
     let backtest = Backtest::compile(catalog, &Json::parse_str(request)?, job.started_at)?;
+
     let changed = Error::conflict("the binding or its candidate has changed during the backtest");
     if backtest.identity() == *identity { Ok(backtest) } else { Err(changed.hint("run it again")) }
 }
@@ -75,13 +80,15 @@ impl JobCall for TestPage {
         let shared = &grid.inner.shared;
         let node = grid.clone();
         let (backtest, mut cursor) = shared.in_background(move || self.open(&node, at)).await??;
+
         let mut page = Page::default();
         let mut size = BatchSize::default();
         let until_us = grid.mono_us() + PAGE_US;
         loop {
             let rows: Vec<_> = cursor.by_ref().take(size.rows()).collect();
-            let last = rows.last().filter(|_| cursor.remaining() > 0);
+            let last = if cursor.remaining() > 0 { rows.last() } else { None };
             page.position = last.map(|row| Key::from_packed(row.key())).transpose()?;
+
             let node = shared.clone();
             let backtest = backtest.clone();
             let count = rows.len();
@@ -90,6 +97,7 @@ impl JobCall for TestPage {
                 added.map(|()| (page, BatchSize::after(count, cost, BATCH_TIME)))
             };
             (page, size) = shared.in_background(work).await??;
+
             if page.position.is_none() || page.rows >= PAGE_ROWS || grid.mono_us() >= until_us {
                 return Ok(page);
             }
@@ -98,10 +106,12 @@ impl JobCall for TestPage {
 }
 
 impl TestPage {
+    /// Compiles the backtest, and opens a cursor over the partition's rows that follow the previous page.
     fn open(&self, grid: &Grid, at: PartitionId) -> Result<(Arc<Backtest>, ScanCursor)> {
         let catalog = grid.catalog();
         let job =
             catalog.job(self.job).map_err(|_| Error::unavailable("a node does not know the job yet"))?;
+
         let mut rows = grid.read_table(job.map, at, TableReader::rows)?;
         rows.retain(|row| self.only.is_none_or(|version| row.row_version() == version));
         Ok((Arc::new(compile_backtest(&catalog, job)?), ScanCursor::new(rows, self.after.as_ref())))
@@ -109,6 +119,7 @@ impl TestPage {
 }
 
 impl Page {
+    /// Runs both sides on those of `rows` that the backtest selects, and adds the results to the page.
     fn add(&mut self, models: &Models, backtest: &Backtest, rows: Vec<Record>) -> Result<()> {
         let pairing = &backtest.pairing;
         let mut cases = Vec::new();
@@ -116,6 +127,7 @@ impl Page {
         for binding in pairing.baseline.iter().chain([&pairing.candidate]).flat_map(|side| &side.binding) {
             models.require(&binding.model.load_key)?;
         }
+
         self.rows += rows.len() as u64;
         for row in rows {
             match (row.row_version(), backtest.select(row, &mut self.summary)) {
@@ -124,6 +136,7 @@ impl Page {
                 (version, Err(error)) => drop(self.errors.insert(Source::Selection, (version, error))),
             }
         }
+
         compare(models, pairing, &cases, &mut self.summary, |case, results| {
             let (source, error) = match results {
                 [Err(error), _] => (Source::Baseline, error),

@@ -1,4 +1,8 @@
-//! One batch of rows under both sides. These runs do not count in the metrics of the models.
+//! Runs one batch of rows through both sides of a comparison: the baseline and the candidate revision of a
+//! binding.
+//!
+//! Shadows (on live writes) and backtests (on stored rows) share this code. A *case* is one row to compare.
+//! These runs do not count in the metrics of the models.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -47,8 +51,8 @@ pub(super) fn measured<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), thread_cpu_time().saturating_sub(start))
 }
 
-/// Runs both sides on the cases and adds them to the summary. `observe` also gets the results of each that is
-/// not left out.
+/// Runs both sides on the cases and adds the results to the summary. `observe` is called with the baseline's
+/// and the candidate's result for each case that the summary counts.
 pub(super) fn compare(
     models: &Models,
     pairing: &Pairing,
@@ -62,13 +66,15 @@ pub(super) fn compare(
         let scored = cases.iter().zip(score(models, pairing, side, cases));
         scored.map(|(case, scores)| pairing.evaluate(side, case, &scores?)).collect()
     };
-    // In random order, because the first side pays for cold caches.
+
+    // The sides run in random order, because the first one pays for cold caches.
     let mut sides = [pairing.baseline.as_ref(), Some(&pairing.candidate)];
     let first = fastrand::usize(..2);
     sides.swap(0, first);
     let mut runs = sides.map(|side| measured(|| run(side)));
     runs.swap(0, first);
     let [(baseline, baseline_cost), (candidate, candidate_cost)] = runs;
+
     summary.add_cost([baseline_cost, candidate_cost]);
     for (case, results) in cases.iter().zip(baseline.into_iter().zip(candidate).map(<[_; 2]>::from)) {
         if summary.add(pairing, case, &results) {
@@ -77,11 +83,13 @@ pub(super) fn compare(
     }
 }
 
-/// The cases with the earlier scores that the sides read. Those are computed once for both.
+/// Completes the cases with the scores of earlier bindings in a chain of models, which the sides read as
+/// inputs. These scores are computed once for both sides.
 fn with_earlier_scores<'c>(models: &Models, pairing: &Pairing, cases: &'c [Case]) -> Cow<'c, [Case]> {
     let mut cases = Cow::Borrowed(cases);
     for binding in pairing.earlier() {
-        let waiting = Vec::from_iter(cases.to_mut().iter_mut().filter(|case| pairing.awaits(case, binding)));
+        let waiting: Vec<_> =
+            cases.to_mut().iter_mut().filter(|case| pairing.awaits(case, binding)).collect();
         let rows = waiting.iter().map(|case| case.record.unpack(&pairing.schema));
         let results = score_rows(models, binding, rows).unwrap_or_default();
         for (case, scores) in waiting.into_iter().zip(results) {
@@ -96,12 +104,14 @@ fn score(models: &Models, pairing: &Pairing, side: &Contender, cases: &[Case]) -
     side.models().fold(vec![Ok(Scores::new()); cases.len()], |earlier, binding| {
         let rows =
             cases.iter().zip(&earlier).map(|(case, scores)| pairing.with_scores(case, &scores.clone()?));
-        let rows = Vec::from_iter(rows);
+        let rows: Vec<_> = rows.collect();
+
         let inputs = rows.iter().zip(cases).map(|(row, case)| {
             let row = RowRef::trusted(&pairing.schema, row.as_ref().map_err(Error::clone)?)?;
             Ok((row, KeyRef::from_packed(case.record.key())?))
         });
         let own = score_rows(models, binding, inputs).unwrap_or_else(|error| vec![Err(error); cases.len()]);
+
         earlier
             .into_iter()
             .zip(own)

@@ -1,8 +1,12 @@
 //! Shadow scoring: a throttled thread runs the stable revision and the candidate on a sample of the live
 //! writes.
 //!
+//! This compares a new revision of a binding (the candidate) with the one that serves (the stable revision)
+//! on real traffic. The results feed reports, and the guards that decide whether a step of the rollout
+//! passes.
+//!
 //! Workers only count their writes and add them to a bounded backlog, under one lock per tick. The backlog is
-//! a stack, so that a shadow which cannot keep up still sees present traffic.
+//! a stack, so that a shadow which cannot keep up still sees current traffic.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -21,7 +25,8 @@ use crate::runtime::{Grid, shared::Shared, throttled::Throttled};
 
 /// The share of one core for all shadows of a node.
 const CORE_PERCENT: u32 = 10;
-/// The most shadows that wait for the thread. Each has one task at most, so they take turns.
+/// The maximum number of shadows that wait for the thread. Each has at most one task queued, so they run
+/// round robin.
 const MAX_WAITING: usize = 4_096;
 // The limits of one backlog.
 const BACKLOG_ROWS: usize = 4_096;
@@ -33,7 +38,8 @@ pub(in crate::runtime) struct Shadows {
     by_map: ArcSwap<BTreeMap<MapId, Arc<Shadow>>>,
 }
 
-/// The shadow of one candidate. Workers never take the lock of the results, which a report holds for long.
+/// The shadow of one candidate. The results have their own lock, which workers never take, because a report
+/// holds it for a long time.
 struct Shadow {
     binding: Arc<str>,
     revision: u32,
@@ -89,6 +95,7 @@ impl Shadows {
                     results: Mutex::default(),
                 }),
             };
+
             shadow.pairing.store(pairing);
             shadow.enter_step(candidate.step, now_us);
             Some((*id, shadow))
@@ -108,9 +115,14 @@ impl Shared {
             let map = &writes[0].map;
             let shadows = self.shadows.by_map.load();
             let Some(shadow) = shadows.get(&map.map.id).filter(|shadow| shadow.is_for(map)) else { continue };
+
             let mut backlog = shadow.backlog.lock();
-            writes.iter().for_each(|write| backlog.offer(write));
-            backlog.is_scheduled = backlog.is_scheduled || shadow.schedule(self);
+            for write in writes {
+                backlog.offer(write);
+            }
+            if !backlog.is_scheduled {
+                backlog.is_scheduled = shadow.schedule(self);
+            }
         }
         served.clear();
     }
@@ -125,7 +137,8 @@ impl Shadow {
         map.candidate.as_ref().is_some_and(|candidate| self.is_of(&candidate.name, candidate.revision))
     }
 
-    /// Skips the waiting rows of the step before: each step must pass on rows of its own.
+    /// Switches to a step of the rollout, if it is a new one. The backlog of the previous step is discarded,
+    /// because each step must pass on its own rows.
     fn enter_step(&self, step: u32, now_us: u64) {
         let mut results = self.results.lock();
         if mem::replace(&mut results.step, step) != step {
@@ -140,7 +153,7 @@ impl Shadow {
         let shadow = Arc::downgrade(self);
         let node = Arc::downgrade(shared);
         shared.shadows.thread.try_run(move || {
-            if let Some((shadow, shared)) = shadow.upgrade().zip(node.upgrade()) {
+            if let (Some(shadow), Some(shared)) = (shadow.upgrade(), node.upgrade()) {
                 shadow.run_batch(&shared);
             }
         })
@@ -151,12 +164,13 @@ impl Shadow {
         let mut backlog = self.backlog.lock();
         let rows = backlog.batch.rows();
         let (traffic, cases) = backlog.take(rows);
-        // Before the models run, so that a panic in one does not end the shadow.
+        // Schedule the next batch before the models run, so that a panic in a model does not end the shadow.
         backlog.is_scheduled = !backlog.cases.is_empty() && self.schedule(shared);
         drop(backlog);
 
         let mut summary = Summary::from(traffic);
         let pairing = self.pairing.load_full();
+
         let ((), cost) = measured(|| compare(&shared.models, &pairing, &cases, &mut summary, |_, _| ()));
         self.backlog.lock().batch = BatchSize::after(cases.len(), cost, shared.shadows.thread.quota());
 
@@ -187,6 +201,7 @@ impl Backlog {
             self.bytes -= replaced.record.size();
             self.sampled -= 1;
         }
+
         // The replaced row may have freed too few bytes.
         if !self.is_full() {
             self.bytes += record.size();
@@ -203,7 +218,8 @@ impl Backlog {
     fn take(&mut self, rows: usize) -> (Traffic, Vec<Case>) {
         let cases = self.cases.split_off(self.cases.len().saturating_sub(rows));
         self.bytes -= cases.iter().map(|case| case.record.size()).sum::<usize>();
-        (self.sampled, self.offered) = (0, 0);
+        self.sampled = 0;
+        self.offered = 0;
         (mem::take(&mut self.traffic), cases)
     }
 }

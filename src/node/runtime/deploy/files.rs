@@ -1,4 +1,5 @@
-//! The files of a model version, assembled from chunks.
+//! Assembles the files of a model version from the chunks of an upload. They are held in memory, so their
+//! number and their total size are limited.
 
 use std::collections::BTreeMap;
 
@@ -36,11 +37,13 @@ impl IncomingFiles {
             return Err(Error::invalid(format!("the path of a model's file has {} bytes", path.len()))
                 .hint(format!("the limit is {MAX_PATH_BYTES} bytes")));
         }
+
         let is_new = !self.files.contains_key(&path);
         if is_new && self.files.len() == MAX_FILES {
             return Err(Error::invalid(format!("the model has more than {MAX_FILES} files"))
                 .hint("upload the model, its manifest and golden samples, nothing else"));
         }
+
         let bytes = self.bytes + content.len() + if is_new { path.len() } else { 0 };
         if bytes > self.most_bytes {
             return Err(Error::invalid(format!(
@@ -49,12 +52,13 @@ impl IncomingFiles {
             ))
             .hint("the limit is the node's `server.model_bytes`"));
         }
+
         self.bytes = bytes;
         self.files.entry(path).or_default().extend_from_slice(content);
         Ok(())
     }
 
-    /// All of them, by path.
+    /// Returns the contents of all files, by path.
     pub fn finish(self) -> BTreeMap<String, Bytes> {
         self.files.into_iter().map(|(path, content)| (path, content.freeze())).collect()
     }

@@ -97,6 +97,7 @@ pub(super) struct Deploys {
     /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular
     /// not for another node.
     loading: tokio::sync::Mutex<()>,
+    /// The number of deploys that this node has coordinated since it started.
     begun: AtomicU64,
     uploads: Uploads,
 }
@@ -122,6 +123,9 @@ impl Grid {
             number: deploys.begun.fetch_add(1, Ordering::Relaxed) + 1,
         };
         let others = self.others_up();
+
+        // The steps are in a block of their own, so that the deploy is settled below even if one of them
+        // fails.
         let deployed = async {
             self.check_backend(package.clone(), &others).await?;
             let mut package = self.rewrite_model(package).await?;
@@ -129,16 +133,19 @@ impl Grid {
             // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
+
             if let Some(until) = package.trained_until {
                 version.training.trained_until = Some(until.to_string());
                 version.training.check()?;
             }
+
             let name = version.name.clone();
             let number = version.version;
             let digest = version.digest;
             let alias = package.alias.clone();
             let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
             let mut changes = model.changes(&version);
+
             let drift = match package.reference.take() {
                 Some(file) => Some(self.attach_reference(&mut version, file).await?),
                 None => {
@@ -150,8 +157,11 @@ impl Grid {
                     })
                 }
             };
-            let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
-            let inherited_from = inherited.map(|before| before.version);
+            let inherited_from = match model.version_before(number) {
+                Some(before) if package.manifest.is_none() => Some(before.version),
+                _ => None,
+            };
+
             let before = self.catalog();
             self.propose(Command::AddModel {
                 version,
@@ -161,10 +171,11 @@ impl Grid {
                 force: package.force,
             })
             .await?;
+
             let after = self.catalog();
             changes.extend(after.unfollowed_moves(&before, &name));
             let mixed =
-                mixed_vectors(&before, &after).filter(|it| it.binding.spec.model_name() == Some(&name));
+                mixed_vectors(&before, &after).filter(|mixed| mixed.binding.spec.model_name() == Some(&name));
             changes.extend(mixed.map(|mixed| mixed.to_string()));
             Ok(Deployed {
                 name,
@@ -177,6 +188,7 @@ impl Grid {
                 drift,
             })
         };
+
         let deployed = deployed.await;
         self.settle(deploy);
         self.settle_elsewhere(deploy.number, &others).await;
@@ -191,12 +203,14 @@ impl Grid {
         let me = self.me();
         let known = catalog.models().get(&package.name).cloned().unwrap_or_default();
         let name = catalog.member(me).map_or_else(|| me.to_string(), |member| member.node.name.clone());
+
         let check_here = move || -> Result<_> {
             let backend = trial::backend(&package, trial::manifest(&package)?.as_ref(), &known);
             options_for(backend, &engine).map_err(|error| error.within(format_args!("node {name}")))?;
             Ok(backend)
         };
         let backend = try_blocking("failed to check the backend", check_here).await?;
+
         let is_tried = |node: NodeId| node == me || others.iter().any(|(other, _)| *other == node);
         let down = catalog.members().filter(|member| !is_tried(member.node.id));
         let down: Vec<&str> = down.map(|member| member.node.name.as_str()).collect();
@@ -216,6 +230,7 @@ impl Grid {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
         check_memory_to_load(self, package.bytes())?;
+
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
         let engine = self.inner.options.engine;
         let clock = self.inner.shared.clock;
@@ -224,6 +239,7 @@ impl Grid {
         })
         .await?;
         let trial::Prepared { version, loaded, bytes } = prepared;
+
         check_memory_to_keep(self, &version, &loaded.model)?;
         self.inner.control.blobs().put(bytes).await?;
         deploys.uploads.hold(deploy, version.load_key())?;
@@ -249,6 +265,7 @@ impl Grid {
                 tried.map_err(|error| error.within(format_args!("node {name}")))
             });
         }
+
         while let Some(tried) = trials.join_next().await {
             tried.map_err(|error| Error::internal(format!("failed to test the model: {error}")))??;
         }
@@ -279,7 +296,8 @@ impl Grid {
         self.inner.shared.models.retain(|key| self.wants_model(|wanted| wanted == *key));
     }
 
-    /// Deploys are checked first: a deploy releases its model only after the catalog has it.
+    /// Whether a deploy in progress or the catalog needs a matching model. Deploys are checked first: a
+    /// deploy releases its model only after the catalog has it, so this order cannot miss it.
     fn wants_model(&self, is_match: impl Fn(LoadKey) -> bool) -> bool {
         self.inner.deploys.uploads.holds(&is_match)
             || self.catalog().model_versions().any(|version| is_match(version.load_key()))
@@ -292,11 +310,15 @@ impl Grid {
             return;
         }
         self.inner.shared.models.retain(|key| *key != removed);
+
         if self.wants_model(|wanted| wanted.digest == removed.digest) {
             return;
         }
         if let Err(error) = self.inner.control.blobs().remove(removed.digest).await {
-            tracing::warn!(%error, "failed to delete the file of a removed model; it stays until the node restarts");
+            tracing::warn!(
+                %error,
+                "failed to delete the file of a removed model; it stays until the node restarts"
+            );
         }
     }
 
@@ -305,7 +327,7 @@ impl Grid {
     async fn settle_elsewhere(&self, number: u64, others: &[(NodeId, String)]) {
         let Some(net) = self.net() else { return };
         let version = self.catalog().version;
-        let told = others.iter().map(|(node, _)| {
+        let calls = others.iter().map(|(node, _)| {
             let net = net.clone();
             let node = *node;
             async move {
@@ -314,7 +336,7 @@ impl Grid {
                 }
             }
         });
-        told.collect::<JoinSet<()>>().join_all().await;
+        calls.collect::<JoinSet<()>>().join_all().await;
     }
 
     /// The other nodes that are up, with their names.

@@ -1,4 +1,8 @@
 //! The checks that a model must pass on every node before it is added to the catalog.
+//!
+//! The model must load, agree with its manifest, and reproduce its golden samples: inputs and expected
+//! outputs that were recorded with the library that trained it. The trial also measures the cost of a run.
+//! All of this blocks, so the deploy calls it on a blocking thread.
 
 use bytes::Bytes;
 use embergrid_catalog::{BackendKind, Manifest, ModelVersion};
@@ -55,23 +59,27 @@ pub(super) fn prepare(
     let backend = backend(package, manifest.as_ref(), known);
     let options = &options_for(backend, options)?;
     let number = agree(package, manifest.as_ref(), known.next_version())?;
+
     let file = manifest.as_ref().map_or(package.model_file.as_str(), |manifest| manifest.file.as_str());
     let bytes = uploaded(package, "the model file", file)?.clone();
     let kind =
         manifest.as_ref().map_or(kind_of(Format::detect(file.as_ref(), &bytes)), |manifest| manifest.kind);
     let place = |error: Error| error.within(file);
     let mut model = Model::load(&bytes, format_of(kind), options).map_err(Error::from).map_err(place)?;
+
     let digest = Digest::of(&bytes);
     let signature = match (&manifest, known.version_before(number)) {
         (None, Some(before)) => Signature::inherited(&model, digest, before),
         _ => Signature::of(&model, manifest.as_ref()),
     };
     let signature = signature.map_err(place)?;
+
     reproduce(&model, manifest.as_ref(), package, options, clock)?;
-    // After the golden samples, which the model's own library has computed as batches.
+    // Rows are isolated only now, because the model's own library has computed the golden samples as batches.
     isolate_rows(&mut model, &signature.inputs);
     let loaded = Loaded::new(model);
     loaded.measure(&signature.inputs, || clock.mono_us()).map_err(place)?;
+
     let version = ModelVersion {
         name: package.name.clone(),
         version: number,
@@ -117,6 +125,7 @@ fn agree(package: &Package, manifest: Option<&Manifest>, next_version: u32) -> R
         ))
         .hint("deploy it under its own name, or change the manifest"));
     }
+
     match package.version {
         Some(version) if version != manifest.version => Err(Error::invalid(format!(
             "manifest.toml describes version {}, not {version}",
@@ -144,11 +153,13 @@ fn reproduce(
             return Err(Error::invalid(format!("the golden samples take longer than {seconds} seconds"))
                 .hint("nothing was deployed; list fewer samples, or smaller ones"));
         }
+
         let inputs = numbered(package, dir, "input_");
         if inputs.is_empty() {
             return Err(Error::invalid(format!("the upload lacks the golden samples `{dir}`"))
                 .hint("upload the whole directory, or remove [golden] from the manifest"));
         }
+
         let outputs = numbered(package, dir, "output_");
         let sample = Sample::decode(dir.clone(), &inputs, &outputs, model, &options.limits)?;
         if let (_, Some(difference)) = verify(model, &sample, tolerance)? {

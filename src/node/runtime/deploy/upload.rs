@@ -1,4 +1,8 @@
-//! Uploads a model to the other nodes in parts, and then asks them to test it.
+//! The calls between nodes during the deploy of a model.
+//!
+//! The coordinating node sends each other node the files in [`Part`]s, and then a [`Prepare`], on which that
+//! node loads and tests the model. Whether or not the deploy succeeds, a final [`Settle`] lets the node
+//! release what it holds for it.
 
 use std::time::Duration;
 
@@ -83,12 +87,14 @@ pub(super) async fn try_at(
 ) -> Result<()> {
     let net = grid.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
     connected(net, node).await?;
+
     let Package { name, version, manifest, model_file, files, .. } = package;
     for (path, content) in files {
         for part in parts(number, &path, &content) {
             net.call(node, &part, PART_WITHIN).await?;
         }
     }
+
     let backend = grid.loaded_model(expected)?.model.backend().to_string();
     let prepare = Prepare { number, name, version, manifest, model_file, backend };
     let prepared = net.call(node, &prepare, TRIAL_WITHIN).await?;
@@ -107,12 +113,14 @@ async fn connected(net: &Net, node: NodeId) -> Result<()> {
         }
     };
     tokio::time::timeout(CONNECT_WITHIN, connected).await.map_err(|_| {
-        Error::unavailable("it is not connected")
-            .hint("nothing was deployed; deploy again when `embergrid cluster status` shows it as down, or up again")
+        Error::unavailable("it is not connected").hint(
+            "nothing was deployed; deploy again when `embergrid cluster status` shows it as down, \
+                   or up again",
+        )
     })
 }
 
-/// An empty file is one empty part.
+/// Splits a file into parts. An empty file is one empty part.
 fn parts(number: u64, path: &str, content: &Bytes) -> impl Iterator<Item = Part> {
     let starts = (0..content.len().max(1)).step_by(PART_BYTES);
     starts.map(move |start| {
@@ -133,11 +141,13 @@ pub(super) fn answer(grid: &Grid, most_bytes: usize) {
             node.inner.deploys.uploads.take(deploy_id(from, part.number), part, &bounds, node.mono_us())
         }
     });
+
     let node = grid.downgrade();
     net.answer(move |from, prepare: Prepare| {
         let node = node.upgrade();
         async move { prepare_here(&node?, from, prepare).await }
     });
+
     let node = grid.downgrade();
     net.answer(move |from, Settle { number, version }| {
         let node = node.upgrade();
@@ -156,6 +166,8 @@ fn deploy_id(from: Peer, number: u64) -> DeployId {
     DeployId { node: from.node, incarnation: from.incarnation, number }
 }
 
+/// Loads and tests the uploaded model. Fails if it would run on another backend than on the coordinating
+/// node.
 async fn prepare_here(node: &Grid, from: Peer, prepare: Prepare) -> Result<ModelVersion> {
     let deploy = deploy_id(from, prepare.number);
     let Prepare { name, version, manifest, model_file, backend, .. } = prepare;
@@ -171,11 +183,17 @@ async fn prepare_here(node: &Grid, from: Peer, prepare: Prepare) -> Result<Model
         files,
         reference: None,
     };
+
     let tried = node.try_model(deploy, package).await?;
     let here = node.loaded_model(&tried)?.model.backend();
     if here.name() != backend {
-        return Err(Error::conflict(format!("expected the model to run on backend `{backend}`, got `{here}`"))
-            .hint("nothing was deployed; set `backend` in the manifest, or give all nodes the same `scoring.backend`"));
+        return Err(Error::conflict(format!(
+            "expected the model to run on backend `{backend}`, got `{here}`"
+        ))
+        .hint(
+            "nothing was deployed; set `backend` in the manifest, or give all nodes the same \
+                   `scoring.backend`",
+        ));
     }
     Ok(tried)
 }

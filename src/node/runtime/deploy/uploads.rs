@@ -1,4 +1,8 @@
-//! Uploads in progress from other nodes.
+//! The state that this node keeps for deploys of models that are in progress.
+//!
+//! A node coordinates one deploy at a time, so there is one entry per coordinating node. It collects the
+//! uploaded files, and later names the loaded model, which keeps that from being unloaded before the catalog
+//! has it. An entry is dropped if its node fails or stops sending.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,11 +33,11 @@ pub(super) struct Uploads(Mutex<HashMap<NodeId, Upload>>);
 #[derive(Debug)]
 struct Upload {
     deploy: DeployId,
-    /// None before the first part, and once they were handed over.
+    /// `None` before the first part, and after the files have been taken for loading.
     files: Option<IncomingFiles>,
     /// The memory reserved for the files, until the deploy finishes.
     share: Option<Reservation>,
-    /// When the last part came.
+    /// The arrival time of the last part, on the node's clock.
     since_us: u64,
     /// A model that was loaded, and that the catalog may not know yet.
     held: Option<LoadKey>,
@@ -60,10 +64,12 @@ impl Upload {
         if bytes.len() > PART_BYTES {
             return Err(Error::invalid("a part of the upload is too long"));
         }
+
         let files = self.files.get_or_insert_with(|| IncomingFiles::new(bounds.most_bytes));
         if files.length(&path) as u64 != at {
             return Err(Error::conflict("a part of the upload is missing").hint("deploy again"));
         }
+
         self.share
             .get_or_insert_with(|| bounds.budget.reservation(MemoryOwner::Requests, Tenant::ANONYMOUS))
             .take(bytes.len())?;

@@ -1,4 +1,6 @@
-//! Drift of recent writes: the sum of the summaries of all nodes.
+//! Builds the drift report of recent writes. Each node counts only the writes that it scores, so the node
+//! that reports asks all members for their counts, adds them up, and compares the sum with the reference
+//! data.
 
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ use crate::runtime::grid::Grid;
 /// The timeout for another node.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks a node for its counts in the bins of a reference, and for the shares of a binding.
+/// Asks a node for its counts in the bins of a reference, and for its counts of a binding's outcomes, rules
+/// and labels.
 #[derive(Clone, Serialize, Deserialize)]
 struct GetTraffic {
     map: MapId,
@@ -44,11 +47,12 @@ impl Grid {
         let request = GetTraffic {
             map: subject.map,
             binding: subject.name.clone(),
-            monitor: subject.binding.as_deref().filter(|_| baseline.is_some()).map(monitor_id),
+            monitor: if baseline.is_some() { subject.binding.as_deref().map(monitor_id) } else { None },
             reference: subject.reference,
         };
         let (parts, absent) = self.gather(&request, TIMEOUT, self.traffic(request.clone())).await;
         warnings.extend(absent);
+
         let mut sum = Observed::default();
         for (_, part) in &parts {
             sum.variables.merge(&part.variables);
@@ -57,6 +61,7 @@ impl Grid {
         Ok(subject.report(baseline.as_ref(), &sum, warnings))
     }
 
+    /// This node's answer to a [`GetTraffic`].
     async fn traffic(&self, GetTraffic { map, binding, monitor, reference }: GetTraffic) -> Result<Observed> {
         let shared = self.inner.shared.clone();
         let sum = move || {

@@ -1,5 +1,8 @@
-//! Drift metrics. A PSI cannot be added up in Prometheus, so the control leader exports the figures of the
-//! whole cluster.
+//! Exports drift reports as metrics.
+//!
+//! The population stability index (PSI) of a cluster cannot be computed in Prometheus from those of its
+//! nodes. So one node, the control leader, periodically builds the reports of the whole cluster and exports
+//! their figures.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,11 +30,13 @@ pub(in crate::runtime) async fn export(grid: Grid) {
     }
 }
 
+/// Builds a report for each monitored revision, and returns one sample for each series.
 async fn measure(grid: &Grid) -> Vec<DriftSample> {
     let shared = &grid.inner.shared;
     let mut samples = Vec::new();
     let mut subjects = shared.shares.subjects();
     subjects.extend(shared.drift.subjects().into_iter().filter(|subject| !subject.has_shares()));
+
     for subject in subjects {
         let Ok(report) = grid.live_drift(&subject).await else { continue };
         let sample = |kind: VariableKind, name, psi, fold_change| DriftSample {
@@ -44,10 +49,11 @@ async fn measure(grid: &Grid) -> Vec<DriftSample> {
             null_ratio: None,
             reference_null_ratio: None,
         };
-        samples.extend(report.variables.into_iter().map(|it| DriftSample {
-            null_ratio: it.recent_null_ratio,
-            reference_null_ratio: Some(it.reference_null_ratio),
-            ..sample(it.kind, it.name, it.psi, it.fold_change)
+
+        samples.extend(report.variables.into_iter().map(|variable| DriftSample {
+            null_ratio: variable.recent_null_ratio,
+            reference_null_ratio: Some(variable.reference_null_ratio),
+            ..sample(variable.kind, variable.name, variable.psi, variable.fold_change)
         }));
         for ((kind, name), [psi, fold_change]) in public_figures(&report.shares) {
             samples.push(sample(kind, name.to_owned(), psi, fold_change));
@@ -56,8 +62,8 @@ async fn measure(grid: &Grid) -> Vec<DriftSample> {
     samples
 }
 
-/// The largest PSI and fold change among all rules, and among the classes of each label. Their names need the
-/// grant `read`.
+/// The largest PSI and fold change among all rules, and among the classes of each label. Rules and classes
+/// get no series of their own, because seeing their names requires the grant `read`.
 fn public_figures(shares: &[ShareDrift]) -> BTreeMap<(VariableKind, &str), [Option<f64>; 2]> {
     let mut series = BTreeMap::<_, [Option<f64>; 2]>::new();
     for share in shares {

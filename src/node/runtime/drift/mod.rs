@@ -1,5 +1,9 @@
-//! Drift monitoring: every node samples the writes that it scores, and counts decisions and labels. Reports
-//! and metrics add up the nodes.
+//! Drift monitoring: compares a binding's features, scores and decisions with reference data, to detect that
+//! their distribution has shifted.
+//!
+//! Every node samples the writes that it scores ([`monitor`]), and counts decisions and labels ([`shares`]).
+//! Reports ([`cluster`]) and [`metrics`] add up the counts of all nodes. A report can also cover [`stored`]
+//! rows.
 
 mod cluster;
 mod metrics;

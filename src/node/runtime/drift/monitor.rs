@@ -1,8 +1,10 @@
-//! Samples the writes that this node scores.
+//! Samples the writes that this node scores, so that drift reports can compare their features and scores with
+//! reference data.
 //!
-//! A write only takes a number, and its features are read if that enters the reservoir of the current second.
-//! A background task bins the reservoir, and weights its rows by the inverse of the sampling rate. So a burst
-//! counts in full, and costs no more.
+//! This is reservoir sampling, in periods of one second. A write only increments a counter, and its features
+//! are read only if its index is drawn for the reservoir. A background task sorts the sampled rows into the
+//! bins of the reference, and weights them by the inverse of the sampling rate. So a burst counts in full,
+//! and costs no more than steady traffic.
 
 use std::{
     collections::BTreeMap,
@@ -72,6 +74,7 @@ impl Drawn {
     #[inline]
     pub(in crate::runtime) fn complete(drawn: Option<Arc<Drawn>>, scores: Option<&Scores>) {
         if let Some(Drawn { counts, index, mut write }) = drawn.and_then(Arc::into_inner) {
+            // The scores fill the last slots, after the features.
             for (slot, score) in write.iter_mut().rev().zip(scores.into_iter().flatten().rev()) {
                 *slot = score.into();
             }
@@ -88,6 +91,7 @@ impl Monitors {
         let has_reference = |subject: &&DriftSubject| {
             subject.baseline(models).err().is_none_or(|error| error.class == Class::Unavailable)
         };
+
         let before = self.0.load();
         let mut monitors = BTreeMap::new();
         for subject in subjects.iter().filter(has_reference).cloned() {
@@ -102,10 +106,16 @@ impl Monitors {
     /// Counts a live write, and decides whether it is sampled.
     #[inline]
     pub(in crate::runtime) fn draw(&self, task: &ScoreTask) -> Option<Arc<Drawn>> {
-        let monitors = task.is_live.then(|| self.0.load())?;
+        if !task.is_live {
+            return None;
+        }
+
+        let monitors = self.0.load();
         let counts = &monitors.get(&monitor_id(&task.binding))?.counts;
         let index = counts.writes.fetch_add(1, Relaxed);
+        // Stop here unless the write is drawn.
         Reservoir::<SampledWrite>::slot(index, SAMPLE_ROWS)?;
+
         let row = RowRef::trusted(task.map.map.schema()?, &task.row).ok()?;
         let write = task.binding.observe(&row, &task.key, &[]);
         Some(Arc::new(Drawn { counts: counts.clone(), index, write }))
@@ -141,8 +151,8 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Takes the number of writes and their sample. A burst whose sample is still being scored stays, or it
-    /// would lose its weight.
+    /// Takes the number of writes and their sample. Takes nothing while the sample of a burst is still being
+    /// scored, because the burst would lose its weight.
     fn take(&self) -> (u64, Vec<SampledWrite>) {
         let mut sample = self.sample.lock();
         if self.writes.load(Relaxed) > SAMPLE_ROWS as u64 && !sample.is_full() {
@@ -177,10 +187,13 @@ pub(in crate::runtime) async fn summarize(shared: Arc<Shared>) {
         if monitors.is_empty() && shared.shares.is_empty() {
             continue;
         }
+
         let end_periods = move || {
             shared.shares.end_period(shared.clock.mono_us());
             // The only error is a reference that is not loaded, which has been logged.
-            monitors.values().for_each(|monitor| drop(monitor.end_period(&shared)));
+            for monitor in monitors.values() {
+                drop(monitor.end_period(&shared));
+            }
         };
         if let Err(error) = tokio::task::spawn_blocking(end_periods).await {
             tracing::warn!(%error, "failed to summarize writes for drift");

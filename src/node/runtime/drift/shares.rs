@@ -1,5 +1,8 @@
-//! Counts the decisions and labels of this node's live writes. Rare outcomes would be lost in a sample, so
-//! every write counts: it increments one counter, which a background task moves into the windows.
+//! Counts the decisions and labels of this node's live writes, from which drift reports compute *shares*: the
+//! fractions of rows with each outcome, rule and label.
+//!
+//! Rare outcomes would be lost in a sample, so every write counts. It increments one atomic counter of its
+//! revision. Once per period, a background task moves the counters into the time windows of the binding.
 
 use std::{
     collections::BTreeMap,
@@ -73,13 +76,16 @@ impl Registry {
         self.bindings.get(&map)?.get(name)
     }
 
-    /// Adds a revision, with the counts that it or its binding had `before`.
+    /// Adds a revision. It keeps the counts that it or its binding has in `before`, the previous registry.
     fn add(&mut self, subject: &DriftSubject, before: &Registry, now: Timestamp) {
+        // A revision with rules has one counter for each possible decision. One without rules only counts its
+        // writes.
         let (id, counters) = match (subject.shares.decider(), &subject.binding) {
             (Some(decider), _) => ((decider.binding, decider.revision), decider.decisions.len()),
             (None, Some(binding)) if !subject.shares.is_empty() => ((binding.id, binding.revision), 1),
             (None, _) => return,
         };
+
         let kept = before.monitor(subject.map, &subject.name);
         let kept = kept.filter(|kept| kept.subject.reference_shares == subject.reference_shares);
         let (since, windows) = kept.map_or((Arc::new(Start::at(now)), Arc::default()), |kept| {
@@ -89,6 +95,7 @@ impl Registry {
         let monitor = monitor.or_insert(ShareMonitor { subject: subject.clone(), since, windows });
         let since = monitor.since.clone();
         let windows = monitor.windows.clone();
+
         let writes = match before.revisions.get(&id) {
             Some(known) => known.writes.clone(),
             None => (0..counters).map(|_| AtomicU64::new(0)).collect(),
@@ -119,7 +126,10 @@ impl ShareMonitors {
     pub(in crate::runtime) fn follow(&self, subjects: &[DriftSubject], now: Timestamp, now_us: u64) {
         let before = self.0.load();
         let mut registry = Registry::default();
-        subjects.iter().for_each(|subject| registry.add(subject, &before, now));
+        for subject in subjects {
+            registry.add(subject, &before, now);
+        }
+
         self.end_period(now_us);
         self.0.store(Arc::new(registry));
     }
@@ -161,12 +171,20 @@ impl ShareMonitors {
 
     /// Moves all counters into their windows.
     pub(super) fn end_period(&self, now_us: u64) {
-        self.0.load().revisions.values().for_each(|counters| counters.end_period(now_us));
+        for counters in self.0.load().revisions.values() {
+            counters.end_period(now_us);
+        }
     }
 
     /// The stable revisions that are monitored.
     pub(super) fn subjects(&self) -> Vec<DriftSubject> {
-        self.0.load().bindings.values().flat_map(BTreeMap::values).map(|it| it.subject.clone()).collect()
+        self.0
+            .load()
+            .bindings
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(|monitor| monitor.subject.clone())
+            .collect()
     }
 
     /// This node's counts for a binding, up to the latest write.
@@ -175,9 +193,12 @@ impl ShareMonitors {
         let Some(ShareMonitor { windows, .. }) = registry.monitor(map, name) else {
             return ShareTraffic::default();
         };
+
         let revisions =
             registry.revisions.values().filter(|counters| Arc::ptr_eq(&counters.windows, windows));
-        revisions.for_each(|counters| counters.end_period(now_us));
+        for counters in revisions {
+            counters.end_period(now_us);
+        }
         windows.lock().traffic(now_us)
     }
 }

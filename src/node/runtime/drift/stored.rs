@@ -1,7 +1,8 @@
-//! Drift of stored rows, and references from them.
+//! Scans stored rows for drift: either to compare them with a binding's reference data, or to make them its
+//! new reference.
 //!
-//! The rows are scored again: their stored scores may be those of other versions. Their decisions count as
-//! they were served.
+//! A sample of the rows is scored again, because their stored scores may be those of other model versions.
+//! Their decisions count as they were served.
 
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ struct Scanned {
     shares: ShareTraffic,
     /// The rows for the model, if there is one.
     sample: Option<RowSample>,
+    /// The node-wide lock that allows one sample at a time.
     turn: OwnedMutexGuard<()>,
 }
 
@@ -43,12 +45,13 @@ impl Grid {
     /// `conflict` without a reference of 1,000 rows, unless there are rules or labels to report on.
     pub async fn stored_drift(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReport> {
         let (baseline, warnings) = subject.optional_baseline(&self.inner.shared.models)?;
-        let binding = subject.binding.clone().filter(|_| baseline.is_some());
+        let binding = if baseline.is_some() { subject.binding.clone() } else { None };
         let Scanned { shares, sample, turn } = self.scan_for_drift(subject, binding, pages).await?;
         let mut observed = Observed { shares, ..Observed::default() };
-        let Some((baseline, sample)) = baseline.zip(sample) else {
+        let (Some(baseline), Some(sample)) = (baseline, sample) else {
             return Ok(subject.report(None, &observed, warnings));
         };
+
         let subject = subject.clone();
         let rows = sample.offered();
         let compare = move |Scored { observations, .. }| {
@@ -66,10 +69,10 @@ impl Grid {
     /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate
     /// that shares the stable revision's reference.
     pub async fn set_drift_reference(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReference> {
-        let plan = (subject.binding.is_some() || subject.is_candidate)
-            .then(|| self.reference_plan(subject))
-            .transpose()?;
+        let needs_model = subject.binding.is_some() || subject.is_candidate;
+        let plan = if needs_model { Some(self.reference_plan(subject)?) } else { None };
         let Scanned { shares, sample, turn } = self.scan_for_drift(subject, plan.clone(), pages).await?;
+
         let mut rows = shares.present.rows();
         let mut histograms = None;
         if let Some((plan, sample)) = plan.zip(sample) {
@@ -89,6 +92,7 @@ impl Grid {
                     "select more rows; history has no decisions, and a periodic rule needs a `rule_column`",
                 ));
         }
+
         let binding = subject.name.clone();
         let shares = subject.has_shares().then_some(shares.present);
         self.propose(Command::SetReference {
@@ -113,6 +117,7 @@ impl Grid {
             ))
             .hint("set that of the stable revision, or promote the candidate first"));
         }
+
         let mut plan = Compiled::clone(binding);
         plan.outputs = Reference::outputs_of(catalog.model_version(model, version)?);
         Ok(Arc::new(plan))
@@ -145,6 +150,7 @@ impl Grid {
         let mut sample =
             binding.map(|binding| RowSample::new(&self.inner.shared, binding, subject.schema.clone()));
         let mut shares = StoredShares::new(&subject.shares);
+
         while let Some(page) = pages.try_next().await? {
             add_page(page, subject, &mut shares, &mut sample)?;
         }
@@ -152,7 +158,8 @@ impl Grid {
     }
 }
 
-/// The loop over rows is synchronous, so that it is optimised with this crate, whichever one polls the scan.
+/// Counts and samples the rows of one page. This is a synchronous function, so that its loop is optimised
+/// with this crate, whichever crate polls the scan.
 fn add_page(
     page: Vec<Record>,
     subject: &DriftSubject,

@@ -1,4 +1,9 @@
-//! The subject of a drift report: one revision of a binding, and its references.
+//! The subject of a drift report, which is one revision of a binding with its reference data, and the
+//! assembly of the report.
+//!
+//! A report has two parts, either of which may be absent. *Variables* are the features and scores of the
+//! model, which are compared with the histograms of a *baseline*. *Shares* are the fractions of rows with
+//! each outcome, rule and label.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,7 +26,7 @@ use crate::scoring::Models;
 pub struct DriftSubject {
     pub(super) name: String,
     pub(super) map: MapId,
-    /// Its model; none for rules alone.
+    /// The compiled binding of its model; `None` if the revision has only rules.
     pub(super) binding: Option<Arc<Compiled>>,
     /// The schema that it was compiled for.
     pub(super) schema: Arc<Schema>,
@@ -43,22 +48,30 @@ pub(super) struct Observed {
 impl DriftSubject {
     /// Finds a binding of a map. Fails if it lacks the candidate that is asked for.
     pub fn find(catalog: &Catalog, map: &MapView, name: &str, is_candidate: bool) -> Result<Self> {
-        let view = match map.candidate.as_ref().filter(|candidate| *candidate.name == *name) {
-            _ if !is_candidate => map,
-            Some(candidate) => &*candidate.view,
-            None => {
-                return Err(Error::conflict(format!("the binding `{name}` has no candidate"))
-                    .hint("ask for its stable revision"));
+        let view = if is_candidate {
+            match map.candidate.as_ref() {
+                Some(candidate) if *candidate.name == *name => &*candidate.view,
+                _ => {
+                    return Err(Error::conflict(format!("the binding `{name}` has no candidate"))
+                        .hint("ask for its stable revision"));
+                }
             }
+        } else {
+            map
         };
+
         let binding = view.binding_named(name);
         let decider = view.deciders.iter().find(|decider| *decider.name == *name);
-        let schema = map.map.schema().filter(|_| binding.is_some() || decider.is_some());
-        let schema = schema.ok_or_else(|| {
-            Error::unavailable(format!("the binding `{name}` is changing")).hint("try again")
-        })?;
-        let reference =
-            binding.and_then(|it| catalog.drift_reference(name, &it.model.name, it.model.version));
+        let is_in_view = binding.is_some() || decider.is_some();
+        let schema = match map.map.schema() {
+            Some(schema) if is_in_view => schema,
+            _ => {
+                return Err(Error::unavailable(format!("the binding `{name}` is changing")).hint("try again"));
+            }
+        };
+
+        let reference = binding
+            .and_then(|binding| catalog.drift_reference(name, &binding.model.name, binding.model.version));
         let periodicity = view.periodicity(schema);
         Ok(DriftSubject {
             name: name.to_owned(),
@@ -76,7 +89,8 @@ impl DriftSubject {
     /// The revisions of all bindings. A candidate comes after its stable revision.
     pub(in crate::runtime) fn all(catalog: &Catalog, view: &View) -> Vec<Self> {
         let subjects = view.maps.values().flat_map(|map| {
-            let names = map.bindings.iter().map(|it| &it.name).chain(map.deciders.iter().map(|it| &it.name));
+            let with_models = map.bindings.iter().map(|binding| &binding.name);
+            let names = with_models.chain(map.deciders.iter().map(|decider| &decider.name));
             let stable = BTreeSet::from_iter(names).into_iter().map(|name| (name, false));
             let revisions = stable.chain(map.candidate.iter().map(|candidate| (&candidate.name, true)));
             revisions.filter_map(|(name, is_candidate)| Self::find(catalog, map, name, is_candidate).ok())
@@ -94,7 +108,7 @@ impl DriftSubject {
         !self.is_candidate && !self.shares.is_empty()
     }
 
-    /// Fails for rules alone.
+    /// Returns the compiled binding. Fails if the revision has only rules.
     pub(super) fn require_model(&self) -> Result<&Arc<Compiled>> {
         self.binding.as_ref().ok_or_else(|| {
             Error::invalid(format!("this revision of `{}` has no model", self.name)).hint(format!(
@@ -104,20 +118,24 @@ impl DriftSubject {
         })
     }
 
-    /// Fails with `conflict` without a reference of enough rows, and with `unavailable` while that is not
-    /// loaded.
+    /// Returns the histograms with which features and scores are compared. Fails with `conflict` without a
+    /// reference of enough rows, and with `unavailable` while the reference is not loaded.
     pub(super) fn baseline(&self, models: &Models) -> Result<DriftBaseline> {
         let binding = self.require_model()?;
         let reference = self.reference.map(|digest| models.reference(digest)).transpose()?;
         let baseline = reference
             .as_ref()
-            .and_then(|it| DriftBaseline::new(it, binding, &self.schema, &self.periodicity));
+            .and_then(|reference| DriftBaseline::new(reference, binding, &self.schema, &self.periodicity));
         baseline.ok_or_else(|| {
             let model = self.model().unwrap_or_default();
             let rows = reference.map_or(0, |reference| reference.rows);
             let flag = if self.is_candidate { " --candidate" } else { "" };
-            Error::conflict(format!("the drift of features and scores needs a reference of 1,000 rows, and {model} has {rows}")).hint(format!(
-                "deploy with `--reference`, or take stored rows: `embergrid binding drift {}{flag} --set-reference --where ..`",
+            Error::conflict(format!(
+                "the drift of features and scores needs a reference of 1,000 rows, and {model} has {rows}"
+            ))
+            .hint(format!(
+                "deploy with `--reference`, or take stored rows: `embergrid binding drift {}{flag} \
+                 --set-reference --where ..`",
                 self.name
             ))
         })
@@ -135,6 +153,8 @@ impl DriftSubject {
         }
     }
 
+    /// Compares the observed rows with the references, and adds a warning for each kind of figure that lacks
+    /// data.
     pub(super) fn report(
         &self,
         baseline: Option<&DriftBaseline>,
@@ -147,6 +167,7 @@ impl DriftSubject {
             warnings,
             ..DriftReport::default()
         };
+
         if self.has_shares() {
             let reference = self.reference_shares.as_deref();
             report.reference_rows = reference.unwrap_or(&observed.shares.past).rows();
@@ -154,24 +175,33 @@ impl DriftSubject {
             report.shares = self.shares.compare(reference, &observed.shares);
             report.time_only.extend(self.shares.time_only().iter().cloned());
         }
+
         if let Some(baseline) = baseline {
             report.reference_rows = baseline.rows() as u64;
             report.rows = observed.variables.summary.rows();
             report.variables = baseline.compare(&observed.variables);
             report.time_only.extend(baseline.time_only().iter().cloned());
-            let lacks_psi = |it: &VariableDrift| it.kind == VariableKind::Score && it.psi.is_none();
+            let lacks_psi =
+                |variable: &VariableDrift| variable.kind == VariableKind::Score && variable.psi.is_none();
             if report.rows >= MIN_ROWS as u64 && report.variables.iter().any(lacks_psi) {
-                report.warnings.push("the reference has too few rows of these hours and days for a PSI of the scores: set a larger one".into());
+                report.warnings.push(
+                    "the reference has too few rows of these hours and days for a PSI of the scores: set a \
+                     larger one"
+                        .into(),
+                );
             }
         }
+
         if report.rows < MIN_ROWS as u64 {
             report.warnings.push(format!("the figures need 1,000 rows, and there are {}", report.rows));
         }
         let lacking = report.shares.iter().filter(|share| share.reference_share.is_none()).count();
         if lacking > 0 {
             report.warnings.push(format!(
-                "no reference yet for {lacking} of the outcomes, rules and labels, so they raise no alert: take stored rows that \
-                 have them, with `embergrid binding drift {} --set-reference --where ..`, or wait 2 days, and 16 for labels", self.name
+                "no reference yet for {lacking} of the outcomes, rules and labels, so they raise no alert: \
+                 take stored rows that have them, with `embergrid binding drift {} --set-reference --where \
+                 ..`, or wait 2 days, and 16 for labels",
+                self.name
             ));
         }
         report

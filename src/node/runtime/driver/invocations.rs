@@ -1,4 +1,7 @@
-//! Entry processors within a worker.
+//! Queues a worker's calls of entry processors, the WebAssembly modules that read and change one row.
+//!
+//! A call begins on the worker's thread, where it delays all other messages. So each tick (one batch of
+//! messages) has a time budget for calls. A call that does not finish at once continues in the background.
 
 use std::collections::VecDeque;
 
@@ -22,7 +25,8 @@ impl Invocations {
         self.queued.push_back((partition, task));
     }
 
-    /// Begins calls until one has ended, and returns its result.
+    /// Begins calls until one finishes at once, and returns its result as an input for the worker. Returns
+    /// `None` if the queue is empty or the tick's budget is spent.
     #[inline]
     pub(super) fn run_next(&mut self, shared: &Shared) -> Option<Input> {
         while self.spent_us < TICK_US {

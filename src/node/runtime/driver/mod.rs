@@ -1,4 +1,14 @@
 //! Drives a worker: hands it messages, and performs its effects with this node's sockets, models and threads.
+//!
+//! A [`Worker`] is a state machine without I/O that owns some of the node's partitions. Its [`Driver`] is
+//! called by one thread at a time, with all messages that have arrived meanwhile. Such a call is a *tick*:
+//!
+//! 1. The messages go to the worker in groups, whose rows are prefetched together.
+//! 2. The scores that the writes have requested are computed in batches, inline or on the score pool.
+//! 3. The new entries are written to the log, if the node persists rows.
+//! 4. The buffered output is flushed: messages for other nodes, replies, and events for subscribers.
+//!
+//! So the cost of a model run, a log write or a packet is shared by all requests of a tick.
 
 mod invocations;
 mod request_queue;
@@ -69,11 +79,12 @@ pub(super) struct Driver {
     worker: Worker,
     /// None if rows are in memory only.
     journal: Option<Journal>,
+    /// Whether this worker has requested an fsync that has not finished yet.
     awaits_sync: bool,
     keys: KeyMemory,
     /// The catalog version last published in this worker's status.
     adopted: CatalogVersion,
-    /// Only those with requests that wait or run.
+    /// The score queues that have waiting or running requests.
     score_queues: Vec<scores::ScoreQueue>,
     invocations: Invocations,
     /// Rows that could not be added to a batch. Their errors have yet to be passed to the partitions.
@@ -103,9 +114,11 @@ impl Owner for Driver {
 }
 
 impl Driver {
+    /// Runs one tick.
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
         let now = shared.now();
         self.invocations.begin_tick();
+
         if let Some(status) = shared.status.get(self.number) {
             let limit = Input::RowLimit(status.row_limit.load(Ordering::Relaxed));
             self.worker.handle(now, limit, &mut self.effects);
@@ -113,6 +126,7 @@ impl Driver {
         if let Some(limit) = self.keys.new_limit(&shared.budget) {
             self.worker.handle(now, Input::Keys(limit), &mut self.effects);
         }
+
         let mut messages = messages.drain(..);
         while !messages.as_slice().is_empty() {
             self.prefetch(&messages.as_slice()[..PREFETCH_BATCH.min(messages.len())]);
@@ -121,9 +135,14 @@ impl Driver {
             }
             self.perform_all(shared, now);
         }
+
+        // The worker's own partitions exchange their messages first, so that the writes which get their
+        // context from them are scored in this tick.
         self.worker.exchange(now, &mut self.effects);
         self.perform_all(shared, now);
         self.run_batches(shared, now);
+
+        // Logging may hand the worker receipts, after which it may have more to do.
         while self
             .journal
             .as_mut()
@@ -132,13 +151,16 @@ impl Driver {
             self.perform_all(shared, now);
             self.run_batches(shared, now);
         }
+
         self.wake_disk_threads(shared);
         self.end_tick(shared, now);
     }
 
     fn wake_disk_threads(&mut self, shared: &Shared) {
         let (Some(journal), Some(handle)) = (&mut self.journal, &shared.storage) else { return };
-        journal.take_tasks().for_each(|task| handle.tasks.push(task));
+        for task in journal.take_tasks() {
+            handle.tasks.push(task);
+        }
         if journal.is_waiting() && !std::mem::replace(&mut self.awaits_sync, true) {
             handle.syncs.push(self.number);
         }
@@ -203,6 +225,8 @@ impl Driver {
         self.perform_all(shared, now);
     }
 
+    /// Performs all effects. Some have an immediate result, such as a row that cannot be scored or a short
+    /// call of a processor. The worker gets each of these, which may cause further effects.
     fn perform_all(&mut self, shared: &Arc<Shared>, now: Now) {
         loop {
             let mut effects = std::mem::take(&mut self.effects);
@@ -210,6 +234,7 @@ impl Driver {
                 self.perform(shared, now, effect);
             }
             self.effects = effects;
+
             let refused = self
                 .unscorable
                 .pop()
@@ -228,7 +253,9 @@ impl Driver {
                 self.deliveries.push(&shared.connections, origin, answer)
             }
             Effect::WorkReply(origin, mut reply) => {
-                reply.as_mut().err().into_iter().for_each(|error| name_largest_owners(shared, error));
+                if let Err(error) = &mut reply {
+                    name_largest_owners(shared, error);
+                }
                 shared.connections.work.answer(origin, reply)
             }
             Effect::Score(partition, task) => self.queue_score(shared, now, partition, task),
@@ -242,7 +269,11 @@ impl Driver {
             }
             Effect::Committed(..) => {}
             Effect::Served(served) => self.served.push(served),
-            Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
+            Effect::ReadLog(read) => {
+                if let Some(handle) = &shared.storage {
+                    handle.reads.push(read);
+                }
+            }
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
             Effect::Incident(map, incident) => incidents::count(&shared.metrics, &map.name, &incident),
@@ -272,20 +303,24 @@ impl Driver {
         self.worker.flush(now, &mut self.effects);
         self.send_messages(shared);
         self.perform_all(shared, now);
+
         // Reply before evaluating subscription filters, so that writers do not wait for them.
         self.deliveries.flush(&shared.connections);
         self.worker.serve_feeds(now, &mut self.effects);
         self.perform_all(shared, now);
         shared.subscribers.deliver(&mut self.events);
         shared.shadow(&mut self.served);
+
         if !self.forwards.is_empty() {
             // Fails only during shutdown.
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));
         }
+
         // The flush may have appended deliveries, which the next tick writes to the log.
         let deadline_us = self.worker.next_deadline();
         let has_writes = self.journal.is_some() && deadline_us == 0;
-        // If it has given up a hand-over, the writes that were waiting have asked for their scores.
+        // If the flush has given up a handover of a primary, the writes that were waiting for it have now
+        // requested their scores.
         let has_tasks = self.ready_queue(shared).is_some() || !self.invocations.is_empty();
         if self.worker.has_feeds_left() || has_writes || has_tasks {
             // Continue in another tick, after the messages that have arrived meanwhile.
@@ -316,10 +351,12 @@ impl Driver {
         let Some(status) = shared.status.get(self.number) else { return };
         status.deadline_us.store(deadline_us, Ordering::SeqCst);
         shared.alarm.set(deadline_us);
+
         status.queued_scores_us.store(self.queued_scores_us(), Ordering::Relaxed);
         shared.congestion.note_progress();
         status.row_bytes.store(self.worker.row_bytes(), Ordering::Relaxed);
         self.keys.record(&self.worker, &shared.budget);
+
         let version = self.worker.view().version;
         if version != self.adopted {
             self.adopted = version;

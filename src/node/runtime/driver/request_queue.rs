@@ -1,4 +1,7 @@
-//! A queue of requests that can be cancelled while they wait.
+//! A queue of score requests that can be cancelled while they wait, as when their deadline passes.
+//!
+//! The queue is not notified of a cancellation. Its methods take a predicate `is_wanted`, and drop the
+//! cancelled requests lazily.
 
 use std::collections::VecDeque;
 
@@ -40,11 +43,13 @@ impl<T> RequestQueue<T> {
         while self.requests.pop_front_if(|request| !is_wanted(request)).is_some() {
             is_overloaded = self.has_deadlines;
         }
+
         let count = max.min(self.requests.len());
         let start = if is_overloaded { self.requests.len() - count } else { 0 };
-        let mut taken: Vec<T> = match count == self.requests.len() {
-            true => std::mem::take(&mut self.requests).into(),
-            false => self.requests.drain(start..start + count).collect(),
+        let mut taken: Vec<T> = if count == self.requests.len() {
+            std::mem::take(&mut self.requests).into()
+        } else {
+            self.requests.drain(start..start + count).collect()
         };
         taken.retain(is_wanted);
         taken

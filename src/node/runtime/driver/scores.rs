@@ -1,6 +1,10 @@
-//! Scoring within a worker. Requests wait in a queue for each binding, and leave it in short batches, a few
-//! at a time. So bindings take turns on the score pool, and a request that is cancelled while it waits does
-//! not run.
+//! Batches the score requests of one worker.
+//!
+//! Requests wait in a queue for each binding, and leave it in short batches, a few at a time. So bindings
+//! share the score pool fairly, and a request that is cancelled while it waits does not run.
+//!
+//! A batch that is expected to be cheap runs inline, on the worker's thread. Any other goes to the score
+//! pool, and its results come back to the worker as a message.
 
 use std::sync::Arc;
 
@@ -28,12 +32,14 @@ const GPU_BATCH_US: u64 = 100_000;
 /// A queue with this much work on the pool adds more only for an idle thread.
 const IN_FLIGHT_US: u64 = 2 * BATCH_US;
 
-/// The writes of a lone batch of at most so many rows are still in the cache when their scores come.
+/// If a batch has at most this many rows and no other is waiting or running, its writes are still in the CPU
+/// cache when their scores arrive, and need no prefetch.
 const CACHED_ROWS: usize = 128;
 
 /// The requests of one binding: either those that writes wait for, or those for stored rows.
 pub(super) struct ScoreQueue {
     binding: Arc<Compiled>,
+    /// Whether writes wait for these scores.
     is_awaited: bool,
     model: Arc<Loaded>,
     requests: RequestQueue<Request>,
@@ -80,15 +86,13 @@ impl ScoreQueue {
         Arc::ptr_eq(&self.binding, binding) && self.is_awaited == is_awaited
     }
 
+    /// The number of rows of a full batch.
     fn batch_rows(&self) -> usize {
         if self.model.model.preprocesses() {
             return 1;
         }
-        self.model.rows_within(if self.model.model.backend() == Backend::Wgpu {
-            GPU_BATCH_US
-        } else {
-            BATCH_US
-        })
+        let batch_us = if self.model.model.backend() == Backend::Wgpu { GPU_BATCH_US } else { BATCH_US };
+        self.model.rows_within(batch_us)
     }
 
     /// The expected duration of a batch. A model that is not measured yet may be slow.
@@ -111,6 +115,7 @@ impl Driver {
                 }
             }
         }
+
         let request = Request { partition, task, since_us: now.mono_us };
         self.score_queues[at].requests.push(request, |request| request.is_wanted(&self.worker));
     }
@@ -134,6 +139,7 @@ impl Driver {
         while let Some(at) = self.ready_queue(shared) {
             let (batch, since_us) = self.take_batch(shared, at);
             let expected_us = self.score_queues[at].expected_us(batch.rows());
+
             // The writer chooses the cost of a text or an image, so no estimate makes it safe to run here.
             let may_take_long = expected_us > shared.inline_us || batch.model().model.preprocesses();
             if batch.rows() > 0 && may_take_long {
@@ -141,17 +147,21 @@ impl Driver {
             } else {
                 self.hand_back(shared, now, shared.run_batch(batch, since_us));
             }
+
             if !self.unscorable.is_empty() {
                 self.perform_all(shared, now);
             }
         }
+
         self.score_queues.retain(|queue| queue.requests.len() > 0 || queue.in_flight_us > 0);
     }
 
-    /// Computes the features of a queue's next batch. Returns it with the arrival of its oldest row.
+    /// Computes the features of a queue's next batch. Returns the batch and the arrival time of its oldest
+    /// row.
     fn take_batch(&mut self, shared: &Shared, at: usize) -> (Batch<Tag>, u64) {
         let queue = &mut self.score_queues[at];
         let requests = queue.requests.take(queue.batch_rows(), |request| request.is_wanted(&self.worker));
+
         let refuse = |(row, drawn): Tag, error| {
             shared.meters.refused(&queue.binding, &error);
             Drawn::complete(drawn, None);
@@ -163,6 +173,7 @@ impl Driver {
             let schema = task.map.map.schema().ok_or_else(|| Error::internal("a plain map has a binding"));
             (tag, schema.and_then(|schema| Ok((RowRef::trusted(schema, &task.row)?, task.key.payload()))))
         });
+
         let oldest_us = requests.iter().map(|request| request.since_us).fold(u64::MAX, u64::min);
         (Batch::gather(queue.binding.clone(), queue.model.clone(), rows, refuse), oldest_us)
     }
@@ -176,6 +187,7 @@ impl Driver {
     ) {
         let queue = &mut self.score_queues[at];
         queue.in_flight_us += expected_us;
+
         let number = self.number;
         let node = shared.clone();
         let binding = queue.binding.clone();
@@ -192,6 +204,7 @@ impl Driver {
         if is_awaited { shared.pool.run_counted(expected_us, run) } else { shared.pool.run_later(run) }
     }
 
+    /// Handles the results of a batch that has run on the pool.
     pub(super) fn finish_batch(&mut self, shared: &Arc<Shared>, now: Now, batch: Finished) {
         if let Some(queue) =
             self.score_queues.iter_mut().find(|queue| queue.is_for(&batch.binding, batch.is_awaited))
@@ -201,9 +214,11 @@ impl Driver {
         self.hand_back(shared, now, batch.scores);
     }
 
+    /// Passes scores to the partitions that have requested them.
     fn hand_back(&mut self, shared: &Arc<Shared>, now: Now, scores: Vec<(Tag, Result<Scores>)>) {
         let is_cached = scores.len() <= CACHED_ROWS
             && self.score_queues.iter().all(|queue| queue.requests.len() == 0 && queue.in_flight_us == 0);
+
         let mut scores = scores.into_iter();
         while scores.len() > 0 {
             if !is_cached {

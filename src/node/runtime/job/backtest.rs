@@ -1,4 +1,8 @@
-//! The stage of a backtest: one node adds up the pages of all partitions.
+//! Coordinates a backtest, a job that compares two revisions of a binding on stored rows.
+//!
+//! The primary of the job's *home* partition asks all partitions for their results page by page, and adds
+//! them up. It stores the final report in the catalog. Errors are left out of it, because they may quote
+//! rows, and are reproduced when the report is read.
 
 use std::{collections::BTreeMap, mem};
 
@@ -23,7 +27,8 @@ use crate::runtime::{
     comparison::{Source, TestPage, compile_backtest},
 };
 
-const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an erasure: run the backtest again";
+const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an \
+    erasure: run the backtest again";
 
 /// The result in the catalog. An error may quote its row, so only the row's place is kept, and a reader tests
 /// it again.
@@ -37,31 +42,37 @@ struct Stored {
 pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &BacktestSums) -> Result<JobPart> {
     let backtest = compile_backtest(&grid.catalog(), &pass.job);
     let sum = sums.open(pass.job.id, MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
+
     // Two batches for each core keep the score pools busy.
     let partitions = stream::iter(Vec::from_iter(grid.partitions()));
     let width = 2 * grid.parallelism() * (grid.others().len() + 1);
     let tested =
         partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, home, at, &sum)).await;
+
     let last = part(home, &sum.lock());
-    // A copy, because the job may yet be paused.
+    // The sum is copied, not taken, because the job may yet be paused.
     let Sum { summary, sample, failed_rows, .. } = sum.lock().clone();
     let report = move || storable(tested.and(backtest)?.report(&summary, sample)?);
     match try_blocking("failed to compute the report", report).await {
         Err(error) if !matches!(error.class, Class::Invalid | Class::NotFound | Class::Conflict) => {
             Err(error)
         }
-        mut report => Ok(JobPart {
-            changed_rows: report
-                .as_mut()
-                .map(|report| mem::take(&mut report.changed_rows))
-                .unwrap_or_default(),
-            failure: report.is_err().then(|| format!("see `embergrid job report {}`", pass.job.id)),
-            result: Some(Json::of(&Stored { report, failed_rows }).to_string()),
-            ..last
-        }),
+        mut report => {
+            let changed_rows = match &mut report {
+                Ok(report) => mem::take(&mut report.changed_rows),
+                Err(_) => Default::default(),
+            };
+            Ok(JobPart {
+                changed_rows,
+                failure: report.is_err().then(|| format!("see `embergrid job report {}`", pass.job.id)),
+                result: Some(Json::of(&Stored { report, failed_rows }).to_string()),
+                ..last
+            })
+        }
     }
 }
 
+/// Adds the remaining pages of one partition to the sum, for as long as this node leads the home partition.
 async fn test(
     grid: &Grid,
     pass: &Pass,
@@ -81,6 +92,7 @@ async fn test(
             }
             return Ok(());
         }
+
         let page = pass
             .retry(|| ask(grid, partition, TestPage { job, after: from.after.clone(), only: None }))
             .await?;
@@ -95,13 +107,12 @@ fn part(partition: PartitionId, sum: &Sum) -> JobPart {
     part
 }
 
+/// Prepares a report for the catalog: replaces its errors, and drops changed rows until it fits.
 fn storable(mut report: Comparison) -> Result<Comparison> {
-    report
-        .baseline
-        .error
-        .iter_mut()
-        .chain(&mut report.candidate.error)
-        .for_each(|error| *error = NOT_KEPT.into());
+    for error in report.baseline.error.iter_mut().chain(&mut report.candidate.error) {
+        *error = NOT_KEPT.into();
+    }
+
     let is_too_long = |report: &Comparison| Json::of(report).to_string().len() > MAX_BACKTEST_BYTES;
     while !report.changed_rows.is_empty() && is_too_long(&report) {
         report.changed_rows.truncate(report.changed_rows.len() / 2);

@@ -1,5 +1,6 @@
-//! The partial results of the backtests that this node adds up. They outlive a pass, so a paused backtest
-//! keeps its position.
+//! The partial results of the backtests that this node adds up. A backtest compares two revisions of a
+//! binding on stored rows, page by page. Its sum outlives the task that runs it, so a paused backtest keeps
+//! its position.
 //!
 //! The sums are soft state, because a sample of scores is too large for the catalog. Without its sum, a
 //! backtest starts over.
@@ -35,19 +36,23 @@ pub(super) struct Position {
 }
 
 impl BacktestSums {
-    /// The sum of a job, or a new one that samples up to `capacity` rows. Any reader may pause backtests, so
-    /// the samples of all others must fit into that capacity once more: newer jobs go first, and the rest
-    /// lose their sums.
+    /// Returns the sum of a job, or a new one that samples up to `capacity` rows.
+    ///
+    /// Any reader may pause backtests, so their sums could pile up. The samples of all other jobs together
+    /// may therefore hold at most another `capacity` rows. Newer jobs are kept first, and the rest lose their
+    /// sums.
     pub(super) fn open(&self, job: JobId, capacity: usize) -> Arc<Mutex<Sum>> {
         let mut sums = self.0.lock();
-        let mut room = capacity;
-        for other in Vec::from_iter(sums.keys().rev().copied().filter(|other| *other != job)) {
+        let mut free_rows = capacity;
+        let newest_first: Vec<_> = sums.keys().rev().copied().filter(|other| *other != job).collect();
+        for other in newest_first {
             let rows = sums[&other].lock().sample.rows();
-            match room.checked_sub(rows) {
-                Some(left) => room = left,
+            match free_rows.checked_sub(rows) {
+                Some(left) => free_rows = left,
                 None => drop(sums.remove(&other)),
             }
         }
+
         sums.entry(job).or_insert_with(|| Arc::new(Mutex::new(Sum::new(capacity)))).clone()
     }
 
@@ -58,8 +63,12 @@ impl BacktestSums {
 
 impl Sum {
     fn new(capacity: usize) -> Self {
-        let (summary, failed_rows, positions) = Default::default();
-        Sum { summary, sample: Sample::new(capacity), failed_rows, positions }
+        Sum {
+            summary: Default::default(),
+            sample: Sample::new(capacity),
+            failed_rows: Default::default(),
+            positions: Default::default(),
+        }
     }
 
     pub(super) fn position(&self, partition: PartitionId) -> Position {

@@ -1,4 +1,11 @@
-//! Schedules the passes of jobs over the partitions that this node leads, and polls them on the score pool.
+//! Schedules the jobs of the catalog on this node.
+//!
+//! A job computes over stored rows, and each node works on the partitions that it leads. A *pass* runs the
+//! job's current stage on one partition, or on all of them if the stage spans the node. A *sweep* makes a
+//! pass over each partition that is still open, and reports the finished ones to the catalog. A pass that is
+//! interrupted starts over in the next sweep.
+//!
+//! Passes use much CPU time, so they are polled on the score pool, at low priority.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,11 +45,13 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
     let shares = Semaphore::new(slots(&grid));
+    // For a job whose sweep has just failed, the time since which its passes have been interrupted.
     let mut failing = BTreeMap::new();
     let mut catalogs = grid.follow();
     let mut busy = BTreeSet::new();
     let mut sweeps = stream::FuturesUnordered::new();
     let sums = Arc::<BacktestSums>::default();
+
     loop {
         let catalog = catalogs.borrow_and_update().clone();
         sums.drop_ended(&catalog);
@@ -55,7 +64,8 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             let leads =
                 |at| catalog.configuration(at).and_then(|held| held.primary_node()) == Some(grid.me());
             let id = job.id;
-            let open = Vec::from_iter(grid.partitions().filter(|at| job.is_open(*at) && leads(*at)));
+            let open: Vec<_> = grid.partitions().filter(|at| job.is_open(*at) && leads(*at)).collect();
+
             // One backtest at a time bounds the memory of samples.
             let is_backtest = |id: &JobId| catalog.job(*id).is_ok_and(|job| job.is_backtest());
             let is_queued = job.is_backtest() && busy.iter().any(is_backtest);
@@ -71,6 +81,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             }
         }
         failing.clear();
+
         tokio::select! {
             changed = catalogs.changed() => if changed.is_err() { return },
             Some((job, since_us)) = sweeps.next() => {
@@ -100,6 +111,7 @@ async fn sweep(
     let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
     let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec(), shares))));
     let passes = passes.buffer_unordered(slots(&host.grid));
+
     let has_stopped = |now: &Arc<Catalog>| {
         !now.job(*id).is_ok_and(|job| (job.state, job.round) == (JobState::Running, *round))
     };
@@ -114,18 +126,23 @@ async fn sweep(
         _ = catalogs.wait_for(has_stopped) => Vec::new(),
         never = reporting => never,
     };
+
     while !host.send_reports().await {
         sleep(REPORT_EVERY).await;
     }
+
     let error = ends.iter().find_map(|end| end.as_ref().err())?;
     tracing::debug!(job = %id, %error, "failed to process a partition of a job; retrying");
     sleep(RETRY_AFTER).await;
     let now_us = host.grid.mono_us();
-    // An update makes progress in a pass that is interrupted.
-    let since_us =
-        since_us.filter(|_| ends.iter().all(Result::is_err) && !host.job.is_update()).unwrap_or(now_us);
+    // The job is stalled only while all passes fail. An update never is, because it makes progress even in a
+    // pass that is interrupted.
+    let since_us = match since_us {
+        Some(since_us) if ends.iter().all(Result::is_err) && !host.job.is_update() => since_us,
+        _ => now_us,
+    };
     let is_reported = now_us - since_us > STALL_US && host.report_stall(error).await.is_ok();
-    (!is_reported).then_some(since_us)
+    if is_reported { None } else { Some(since_us) }
 }
 
 /// Runs a pass, and pauses the job if it is stuck.
@@ -133,22 +150,22 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
     let NodeHost { grid, job, .. } = &**host;
     // The passes of all jobs share one memory budget. One that spans the node takes all of it.
     let taken = if job.stage.spans_node() { slots(grid) } else { 1 };
-    let _permit = match job.stage.holds_events() {
-        true => shares.acquire_many(taken as u32).await.ok(),
-        false => None,
-    };
+    let _permit = if job.stage.holds_events() { shares.acquire_many(taken as u32).await.ok() } else { None };
+
     // The catalog shows a stage before the partitions have cut over to the definition that has begun it.
     grid.adopt(grid.catalog().version).await?;
+
     let left = grid.memory().get(&grid.me()).and_then(|own| Some(own.limit?.saturating_sub(own.used)));
+    let node_budget = left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET));
     let pass = Pass {
         host: host.clone(),
         job: job.clone(),
         view: grid.view(),
         partition_count: grid.catalog().partition_count,
         batch_rows: BATCH_ROWS,
-        budget: left.map_or(MAX_BUDGET, |left| (left / 4).clamp(MIN_BUDGET, MAX_BUDGET)) as usize * taken
-            / slots(grid),
+        budget: node_budget as usize * taken / slots(grid),
     };
+
     let error = match on_pool(grid, AssertUnwindSafe(pass.run(partitions)).catch_unwind()).await? {
         Ok(Err(error)) if !Pass::starts_over(&error) => error,
         Ok(end) => return end,
@@ -181,6 +198,7 @@ async fn on_pool<T: Send + 'static>(
     }
 }
 
+/// A waker that notifies the loop in [`on_pool`].
 struct Woken(Notify);
 
 impl Wake for Woken {

@@ -1,4 +1,5 @@
-//! The node as the host of a job.
+//! Implements [`Host`] for a real node. The logic of jobs performs no I/O itself: it reads rows, submits
+//! writes, runs models and reports its progress through this trait.
 
 use std::sync::Arc;
 
@@ -32,12 +33,13 @@ pub(super) struct NodeHost {
 }
 
 impl NodeHost {
-    /// Proposes the pending reports, which is idempotent. Returns false if that must be repeated.
+    /// Proposes the queued reports, which is idempotent. Returns false if that must be repeated.
     pub(super) async fn send_reports(&self) -> bool {
         let job = self.job.id;
         let round = self.job.round;
         let finished = self.finished.lock().clone();
         let count = finished.len();
+
         let command = Command::Job(job, JobChange::Progress(round, finished), self.grid.time_of_day());
         if count > 0
             && let Err(error) = self.grid.inner.control.propose(command).await
@@ -45,6 +47,7 @@ impl NodeHost {
             tracing::warn!(%job, %error, "failed to report the progress of a job");
             return self.grid.catalog().job(job).is_err();
         }
+
         self.finished.lock().drain(..count);
         true
     }
@@ -94,6 +97,7 @@ impl Host for NodeHost {
         let schema =
             map.map.schema().ok_or_else(|| Error::internal("cannot score a map without a schema"))?;
         let model = shared.models.require(&binding.model.load_key)?;
+
         let inputs = rows.iter().map(|row| (row.clone(), row.unpack(schema)));
         let batch =
             Batch::gather(binding.clone(), model, inputs, |row, error| results.push((row, Err(error))));
@@ -118,8 +122,12 @@ impl Host for NodeHost {
     fn report(&self, mut part: JobPart) {
         let mut finished = self.finished.lock();
         // The catalog keeps only one refusal per job, unless another is the cause of a failure.
-        part.refusal
-            .take_if(|_| part.failure.is_none() && finished.iter().any(|part| part.refusal.is_some()));
+        if part.refusal.is_some()
+            && part.failure.is_none()
+            && finished.iter().any(|other| other.refusal.is_some())
+        {
+            part.refusal = None;
+        }
         finished.push(part);
     }
 

@@ -1,4 +1,8 @@
-//! Runs [jobs](embergrid_core::job): every node processes the partitions that it leads.
+//! Runs [jobs](embergrid_core::job), the computations over stored rows: every node processes the partitions
+//! that it leads.
+//!
+//! [`driver`] schedules the work, [`host`] gives it access to the node, and [`remote`] carries its calls to
+//! other nodes.
 
 mod backtest;
 mod backtest_sums;
@@ -48,7 +52,8 @@ fn unknown_map() -> Error {
 }
 
 impl Shared {
-    /// The reader of the present tenure of a partition's primary.
+    /// Returns a reader of a partition for the current tenure: the period in which this node remains its
+    /// primary.
     fn tenure(&self, partition: PartitionId) -> Result<Reader> {
         self.read(partition, |reader| Ok::<_, Error>(reader.clone()))
     }

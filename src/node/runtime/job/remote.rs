@@ -1,5 +1,8 @@
 //! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and
 //! the pages of backtests.
+//!
+//! Each kind of call implements [`JobCall`]. [`ask`] runs it directly if this node leads the partition, and
+//! sends it over the network otherwise.
 
 use std::time::Duration;
 
@@ -133,8 +136,8 @@ fn project(grid: &Grid, wanted: &WantedRow, row: Record) -> Result<Record> {
     Ok(Record::of(row.key(), &projected.finish()?))
 }
 
-/// The first of these rows, in their order, with one call for each node. It ends at the first row that did
-/// not fit into its node's answer.
+/// Reads a prefix of the wanted rows, in their order, with one call for each node. The prefix ends at the
+/// first row that did not fit into its node's answer.
 pub(super) async fn read_rows(grid: &Grid, wanted: &[WantedRow]) -> Result<Vec<Option<Record>>> {
     let mut found = vec![None; wanted.len()];
     let mut open: Vec<usize> = (0..wanted.len()).collect();
@@ -142,12 +145,15 @@ pub(super) async fn read_rows(grid: &Grid, wanted: &[WantedRow]) -> Result<Vec<O
 
     while let Some(first) = open.first().copied().map(partition) {
         let node = grid.primary_of(first);
-        let asked = Vec::from_iter(open.extract_if(.., |index| grid.primary_of(partition(*index)) == node));
-        let read = ReadRows(asked.iter().map(|index| wanted[*index].clone()).collect());
+        let indexes: Vec<_> =
+            open.extract_if(.., |index| grid.primary_of(partition(*index)) == node).collect();
+        let read = ReadRows(indexes.iter().map(|index| wanted[*index].clone()).collect());
         let rows = ask(grid, first, read).await?;
 
-        let first_unanswered = asked.get(rows.len()).copied();
-        asked.into_iter().zip(rows).for_each(|(index, row)| found[index] = row);
+        let first_unanswered = indexes.get(rows.len()).copied();
+        for (index, row) in indexes.into_iter().zip(rows) {
+            found[index] = row;
+        }
         if let Some(end) = first_unanswered {
             found.truncate(end);
             open.retain(|index| *index < end);

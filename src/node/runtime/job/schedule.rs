@@ -1,7 +1,8 @@
-//! Starts the verifications that maps have scheduled.
+//! Starts the verifications that maps have scheduled. A verification is a job that compares stored rolling
+//! features with recomputed ones.
 //!
-//! It keeps no state. After a failover, the next leader of the control group finds in the catalog that one is
-//! still due.
+//! The task keeps no state. After a failover, the next leader of the control group finds in the catalog that
+//! a verification is still due.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The memory that definitions take on each node.
+//! Estimates the memory that definitions take on each node: maps, bindings and the conditions of sinks. The
+//! estimate is charged to the node's memory budget.
 
 use embergrid_catalog::Catalog;
 use embergrid_definitions::expr::compiled_definition_bytes;
@@ -21,6 +22,7 @@ pub fn definition_bytes(catalog: &Catalog) -> usize {
         + TABLE_BYTES * catalog.maps().count() * usize::from(catalog.partition_count)
 }
 
+/// Estimates the compiled size of definitions from their encoded form and the texts in them.
 fn compiled(items: impl Iterator<Item = impl Serialize>) -> usize {
     items
         .map(|item| {

@@ -1,4 +1,8 @@
-//! The idempotency keys of one worker, in the node's budget.
+//! Charges the idempotency keys of one worker to the node's memory budget.
+//!
+//! The partitions keep the answer to each write that has such a key, so that a retry gets it again. After
+//! each batch of messages, the worker's driver records their size per user. Before the next, it passes the
+//! budget's limit back to the worker.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +31,7 @@ impl KeyMemory {
         if std::mem::replace(&mut self.steps, steps) == steps {
             return;
         }
+
         self.has_changed = true;
         let by_user = worker.key_bytes_by_user();
         self.reservations.retain(|user, _| by_user.contains_key(user));
@@ -41,6 +46,7 @@ impl KeyMemory {
         if !std::mem::take(&mut self.has_changed) && self.limit == KeyLimit::default() {
             return None;
         }
+
         let limit = budget.key_limit();
         (std::mem::replace(&mut self.limit, limit) != limit).then_some(limit)
     }

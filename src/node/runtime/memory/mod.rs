@@ -1,4 +1,8 @@
 //! Monitors the memory of this process, and derives the workers' limits for rows from it.
+//!
+//! With every heartbeat, the supervision task measures the resident size. The memory that is left for rows is
+//! divided evenly among the workers. The measurement also updates the node's budget, which attributes memory
+//! to *owners* such as rows, models and events.
 
 mod definitions;
 mod keys;
@@ -38,11 +42,13 @@ impl MemoryWatch {
         // If the resident size is unknown, count only the rows.
         let resident = resident_bytes().unwrap_or(total);
         let memory = self.gauge.update(Sample { resident, rows: total });
+
         let workers = rows.len().max(1) as u64;
         let limit = |rows: u64| memory.row_budget().map_or(0, |budget| rows.saturating_add(budget / workers));
         for (status, rows) in shared.status.iter().zip(rows) {
             status.row_limit.store(limit(rows), Ordering::Relaxed);
         }
+
         shared.metrics.memory(memory.used, memory.limit);
         self.log_transition(memory);
         MemoryUse {
@@ -64,7 +70,8 @@ impl MemoryWatch {
             (false, true) => tracing::warn!(
                 used,
                 limit,
-                "the memory limit is reached: writes that add bytes evict rows of caches, or are refused until rows are removed"
+                "the memory limit is reached: writes that add bytes evict rows of caches, or are refused \
+                 until rows are removed"
             ),
             (true, false) => tracing::info!(used, limit, "memory use is below the limit again"),
             _ => {}
@@ -79,8 +86,11 @@ fn reconcile(shared: &Shared, rows: u64, used: u64) -> BytesByOwner {
         .report(MemoryOwner::Rows, (rows as usize).saturating_sub(budget.held(MemoryOwner::IdempotencyKeys)));
     budget.report_evictable(cached_bytes(shared) as usize);
     budget.report(MemoryOwner::Events, shared.subscribers.queued_bytes());
+
     let owners = budget.reconcile(used as usize);
-    owners.iter().for_each(|(owner, bytes)| shared.metrics.memory_of(owner.name(), bytes));
+    for (owner, bytes) in owners.iter() {
+        shared.metrics.memory_of(owner.name(), bytes);
+    }
     owners
 }
 
@@ -91,8 +101,8 @@ fn cached_bytes(shared: &Shared) -> u64 {
     shared.newest_view.load().caches.iter().copied().flat_map(of_map).sum()
 }
 
-/// Adds the largest owners to a partition's refusal for a full node. A partition knows only which nodes are
-/// full.
+/// If `error` refuses a write because a node's memory is full, appends the largest consumers of that memory
+/// to its message. The partition cannot do that, because it knows only which nodes are full.
 #[cold]
 pub(super) fn name_largest_owners(shared: &Shared, error: &mut Error) {
     if let Some(ErrorDetail::FullNode(node)) = error.detail.as_deref()

@@ -1,4 +1,5 @@
-//! The share of the memory limit for loading and running models.
+//! The share of the node's memory limit for loading and running models. It determines the limits of the
+//! inference engine, and whether a deploy is refused for lack of memory.
 
 use embergrid_catalog::{
     ModelVersion,
@@ -57,14 +58,17 @@ pub(in crate::runtime) fn check_memory_to_keep(
 fn check_load(memory: MemoryUse, file_bytes: u64) -> Result<()> {
     let MemoryUse { used, limit, .. } = memory;
     let needed = FILE_COPIES * file_bytes;
-    match limit {
-        Some(limit) if used + needed > limit.saturating_add(limit / DEPLOY_PART) => Err(Error::overloaded(format!(
-            "loading the model may take {needed} bytes, and the node uses {used} of its memory limit of {limit}; {}",
+    if let Some(limit) = limit
+        && used + needed > limit.saturating_add(limit / DEPLOY_PART)
+    {
+        return Err(Error::overloaded(format!(
+            "loading the model may take {needed} bytes, and the node uses {used} of its memory limit of \
+             {limit}; {}",
             memory.owners.describe_largest()
         ))
-        .hint("remove rows or versions of models (`embergrid model remove`), or raise `node.memory_limit`")),
-        _ => Ok(()),
+        .hint("remove rows or versions of models (`embergrid model remove`), or raise `node.memory_limit`"));
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
-//! Calls that wait for an instance or a model, or outlast their first slice.
+//! Finishes the calls of entry processors (WebAssembly modules) that a worker could not finish at once.
+//!
+//! Such a call has found no idle instance, needs a score from a model, or has used up its first slice of
+//! *fuel*, the interpreter's measure of work. It becomes a task that runs one slice after another on the
+//! processors' own threads, and finally posts its result to the worker.
 
 use std::sync::Arc;
 
@@ -37,8 +41,11 @@ pub(in crate::runtime) struct Unfinished {
     pub(super) progress: Progress,
 }
 
+/// The state in which a call has left its worker.
 pub(super) enum Progress {
+    /// The call has not begun, because no slot or no idle instance was available.
     Queued(Arc<InstancePool>, Box<ProcessorTask>),
+    /// The call has begun, and continues with this step.
     Suspended(Slot, Step),
 }
 
@@ -85,6 +92,7 @@ impl Grid {
                 (slot, Step::Yielded(Box::new(Call::new(instance, task))))
             }
         };
+
         loop {
             step = match step {
                 Step::Done(result, instance) => {

@@ -1,5 +1,8 @@
-//! Pools of instances. An instance keeps data of earlier calls in its memory, so it serves only one map and
-//! one user.
+//! Pools of WebAssembly instances for entry processors, so that a call need not instantiate its module.
+//!
+//! An instance keeps data of earlier calls in its memory, so it serves only one map and one user, and each
+//! such combination has its own pool. A call needs a *slot* of the pool, which limits the concurrent calls
+//! and with them the number of instances.
 
 use std::{
     collections::BTreeMap,
@@ -24,8 +27,8 @@ use crate::{
 
 /// The concurrent calls of one pool, unless the node has more cores.
 const MIN_SLOTS: usize = 8;
-/// The memory to expect of an instance: a usual Rust module, grown as far as one is reused. A small node has
-/// fewer slots.
+/// The expected memory of an instance: that of a typical Rust module, grown to the largest size at which it
+/// is still reused. A node with little memory has fewer slots.
 const SLOT_BYTES: usize = 5 << 20;
 /// The longest wait for a slot.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,6 +73,7 @@ impl InstancePools {
         if let Some(pool) = self.pools.read().get(&key) {
             return pool.clone();
         }
+
         let slots = Arc::new(Semaphore::new(self.slots));
         let tenant = Tenant::of(&key);
         let pool = InstancePool { idle: Mutex::default(), slots, idle_sweeps: AtomicU32::new(0), tenant };
@@ -125,13 +129,15 @@ impl InstancePool {
 }
 
 impl Slot {
-    /// Ends a call, and keeps its instance for the next. If it has lacked memory, its retry gets that of the
-    /// idle instances.
+    /// Ends a call, and keeps its instance for the next one. If the call has failed for lack of memory, the
+    /// idle instances are dropped, so that its retry can use their memory.
     pub(super) fn release(self, result: &Result<ProcessorOutput>, instance: Option<Box<Instance>>) {
         if result.as_ref().is_err_and(|error| error.class == Class::Overloaded) {
             self.pool.drop_idle();
         }
-        self.pool.idle.lock().extend(instance);
+        if let Some(instance) = instance {
+            self.pool.idle.lock().push(instance);
+        }
         self.pool.idle_sweeps.store(0, Relaxed);
     }
 }

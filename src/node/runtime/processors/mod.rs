@@ -1,7 +1,8 @@
-//! Entry processors on this node: their modules, their instances, and the calls that have left their worker.
+//! Entry processors on this node: WebAssembly modules that read and change one row at its primary.
 //!
-//! A worker runs a call itself, for one short slice of fuel, if an instance is idle. Every other call becomes
-//! a task ([`background`]), and holds only its key's lock meanwhile.
+//! If an instance of the module is idle, a worker runs a call itself, for one short slice of *fuel*, the
+//! interpreter's measure of work. Every other call becomes a task ([`background`]), and holds only its key's
+//! lock meanwhile.
 
 mod background;
 mod instances;
@@ -67,6 +68,7 @@ impl Processors {
         let deadline_us = task.deadline_us;
         let processor = task.processor.clone();
         let invocation = task.invocation.clone();
+
         let pool = self.instances.pool_for(&task);
         let progress = match pool.try_acquire() {
             Some((slot, instance)) => match Call::new(instance, task).run(SHORT_SLICE) {
@@ -78,6 +80,7 @@ impl Processors {
             },
             None => Progress::Queued(pool, task),
         };
+
         // Fails only during shutdown.
         let _ = self.unfinished.send(Unfinished {
             partition,

@@ -1,4 +1,8 @@
-//! Deploys, loads and deletes the modules of processors.
+//! Deploys, loads and deletes the WebAssembly modules of entry processors.
+//!
+//! The catalog names a module by the digest of its file. Each node compiles the modules of a new catalog
+//! before it switches to it. A module that cannot be loaded is kept as an error, which its calls get until a
+//! retry succeeds.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,7 +30,10 @@ impl Grid {
         alias: Option<String>,
     ) -> Result<(u32, bool)> {
         check_name("processor", name)?;
-        alias.as_deref().map_or(Ok(()), check_alias)?;
+        if let Some(alias) = &alias {
+            check_alias(alias)?;
+        }
+
         let _one_at_a_time = self.inner.deploys.turn.lock().await;
         let loaded = self.inner.shared.processors.modules.read().get(&Digest::of(&bytes)).cloned();
         let budget = self.budget().clone();
@@ -40,6 +47,7 @@ impl Grid {
             }
         };
         self.instantiate(compiled, Tenant::ANONYMOUS).await?;
+
         let module = self.store_blob(bytes).await?;
         match self.propose(Command::AddProcessor { name: name.to_owned(), module, alias }).await? {
             Response::Processor { version, is_new } => Ok((version, is_new)),
@@ -72,10 +80,13 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
                 .insert(digest, loaded.inspect_err(|error| tracing::error!(processor = %version, "{error}")));
         }
     }
-    // A deploy at this node may have stored the same file again, and this may be its last copy. A later call
-    // deletes it then.
+
+    // Delete nothing during a deploy at this node: it may have stored the same file again, and this may be
+    // its last copy. A later call deletes the files that are still unused.
     let Ok(_no_deploy) = grid.inner.deploys.turn.try_lock() else { return };
-    grid.catalog().processors().versions().for_each(|version| _ = unused.remove(&version.module.digest));
+    for version in grid.catalog().processors().versions() {
+        unused.remove(&version.module.digest);
+    }
     for digest in unused {
         modules.write().remove(&digest);
         grid.inner.shared.processors.instances.remove(digest);
@@ -103,6 +114,7 @@ async fn load(grid: &Grid, blob: Blob) -> Result<Arc<Module>> {
     let bytes = bytes.map_err(|cause| {
         unavailable(cause).hint("start a node that has it, or deploy the same file again")
     })?;
+
     let budget = grid.budget().clone();
     compile(bytes, move |size| budget.reserve_accepted(MemoryOwner::Modules, Tenant::ANONYMOUS, size))
         .await

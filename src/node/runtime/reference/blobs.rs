@@ -1,4 +1,5 @@
-//! Distributes, loads and deletes the blobs of reference data.
+//! Distributes, loads and deletes reference data, the distributions with which drift reports compare a
+//! model's traffic. The catalog names it by digest, and each node keeps the decoded blobs in memory.
 
 use embergrid_catalog::{Blob, Catalog};
 use embergrid_core::drift::Reference;
@@ -29,6 +30,7 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
             models.insert_reference(blob.digest, load(grid, blob).await.inspect_err(report));
         }
     }
+
     for digest in unused {
         models.remove_reference(digest);
         grid.delete_blob(digest).await;

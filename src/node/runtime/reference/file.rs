@@ -1,4 +1,7 @@
-//! Reference data from a file of rows that comes with a deploy.
+//! Computes the reference data of a model version from a file of rows that comes with its deploy.
+//!
+//! The file is read with a schema that is derived from the model's inputs. A sample of its rows is scored,
+//! and the distributions of their features and scores become the baseline of drift reports.
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -53,6 +56,7 @@ impl Grid {
             Err(error) if is_optional => return Ok(format!("no drift report: {}", error.message)),
             Err(error) => return Err(error.within("reference").detail(ErrorDetail::Reference {})),
         };
+
         version.reference = Some(self.store_reference(&reference).await?);
         Ok(match (reference.rows, refused) {
             (rows @ ..MIN_ROWS, _) => {
@@ -72,15 +76,18 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
     let mut plan = Compiled::unbound(&schema, version)?;
     plan.outputs = Reference::outputs_of(version);
     let plan = Arc::new(plan);
+
     let since_us = shared.clock.mono_us();
     let mut sample = RowSample::new(shared, plan.clone(), schema.clone());
     // Only expressions read the key, and the plan has none.
     file.rows.read(&schema, &mut |row| {
-        check_time(shared, since_us).and_then(|()| sample.offer(Key::from(0), row))
+        check_time(shared, since_us)?;
+        sample.offer(Key::from(0), row)
     })?;
     if !file.is_optional {
         sample.require_enough()?;
     }
+
     let Scored { observations, background, refused } = sample.score(shared)?;
     Ok((Reference::fit(&plan, &observations, Some(background?)), refused))
 }
@@ -98,7 +105,8 @@ fn feature_schema(version: &ModelVersion, rows: &dyn RowFile) -> Result<Schema> 
     Schema::new(SchemaId(0), columns)
 }
 
-/// The length of each feature of an input that is a vector. Only the rows tell which of several features are.
+/// The vector length of each feature of an input; `None` for a scalar. If the input is wider than its several
+/// features, only the rows can tell which of them are vectors.
 fn vector_lens(input: &InputSignature, rows: &dyn RowFile) -> Result<Vec<Option<u32>>> {
     match input.features.len() {
         features if features == input.width => Ok(vec![None; features]),
@@ -107,6 +115,7 @@ fn vector_lens(input: &InputSignature, rows: &dyn RowFile) -> Result<Vec<Option<
     }
 }
 
+/// The column type for the scalar feature at index `at` of an input.
 fn element_kind(input: &InputSignature, at: usize) -> Kind {
     let categories = input.categories.get(at).and_then(Option::as_ref).map(|categories| &categories.values);
     match (categories, input.kind) {

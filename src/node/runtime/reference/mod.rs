@@ -1,5 +1,6 @@
-//! Reference data: computed from sample rows on one node, stored as a blob on every node, and kept in memory
-//! beside the models.
+//! Reference data: the distributions of a model's features and scores on sample rows, with which drift
+//! reports compare its traffic. It is computed on one node, stored as a blob on every node, and kept in
+//! memory beside the models.
 
 mod blobs;
 mod file;

@@ -1,4 +1,7 @@
-//! A bounded sample of rows, and its run through a model.
+//! A uniform sample of rows (reservoir sampling), and its run through a model.
+//!
+//! Reference data and drift reports on stored rows are computed from such a sample. It is bounded in rows,
+//! values, bytes and time, because the input may be of any size.
 
 use std::sync::Arc;
 
@@ -37,7 +40,8 @@ pub(in crate::runtime) struct Scored {
     /// The features and scores of each row. A row that the model refuses has null scores, as it has when it
     /// is written.
     pub(in crate::runtime) observations: Vec<Vec<Observation>>,
-    /// Of the rows that the model takes; if there is none, the reason for one of them.
+    /// The background data for explanations, from the rows that the model accepts. If it accepts none, this
+    /// is the error of one of them.
     pub(in crate::runtime) background: Result<Background>,
     /// The number of rows that the model refuses.
     pub(super) refused: usize,
@@ -53,11 +57,13 @@ impl RowSample {
         RowSample { binding, schema, rows, offered: 0, bytes: 0, max_bytes }
     }
 
-    /// Offers the next row. Of long rows, the sample holds fewer. Fails if not even 1,000 fit.
+    /// Offers the next row to the sample, which shrinks if its rows exceed the byte limit. Fails if not even
+    /// 1,000 fit.
     pub(in crate::runtime) fn offer(&mut self, key: Key, row: Vec<u8>) -> Result<()> {
         self.bytes += row.len();
         self.bytes -= self.rows.offer(self.offered, (key, row)).map_or(0, |(_, row)| row.len());
         self.offered += 1;
+
         while self.bytes > self.max_bytes {
             let (_, evicted) = self.rows.shrink(MIN_ROWS).ok_or_else(|| {
                 Error::invalid(format!("1,000 of the rows take more than {} MiB", self.max_bytes >> 20)).hint(
@@ -90,6 +96,7 @@ impl RowSample {
         let binding = &self.binding;
         let schema = &*self.schema;
         shared.models.require(&binding.model.load_key)?;
+
         let mut observations = Vec::new();
         let mut taken = Vec::new();
         let mut refusal = None;
@@ -99,11 +106,9 @@ impl RowSample {
                 .iter()
                 .map(|(key, row)| Ok((RowRef::trusted(schema, row)?, key.payload())))
                 .collect::<Result<Vec<_>>>()?;
-            for (((key, _), &(row, _)), scores) in batch.iter().zip(&inputs).zip(score_rows(
-                &shared.models,
-                binding,
-                inputs.iter().copied().map(Ok),
-            )?) {
+
+            let results = score_rows(&shared.models, binding, inputs.iter().copied().map(Ok))?;
+            for (((key, _), &(row, _)), scores) in batch.iter().zip(&inputs).zip(results) {
                 observations.push(binding.observe(&row, key, scores.as_deref().unwrap_or_default()));
                 match scores {
                     Ok(_) => taken.push((key, row)),
@@ -111,10 +116,12 @@ impl RowSample {
                 }
             }
         }
+
         let refused = rows.len() - taken.len();
-        let background = match taken.is_empty() {
-            true => Err(refusal.unwrap_or_else(|| Error::invalid("there are no rows"))),
-            false => Background::of(binding, taken.into_iter()),
+        let background = if taken.is_empty() {
+            Err(refusal.unwrap_or_else(|| Error::invalid("there are no rows")))
+        } else {
+            Background::of(binding, taken.into_iter())
         };
         Ok(Scored { observations, background, refused })
     }

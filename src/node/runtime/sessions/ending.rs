@@ -1,4 +1,12 @@
 //! The protocol by which nodes agree that a session has ended.
+//!
+//! A session numbers a client's writes, and the cluster caches their responses for retries. A client whose
+//! stream breaks may resume its session at any node, so one node alone cannot tell that it is gone:
+//!
+//! 1. A node at which a session has had no stream for long asks all other live nodes whether they hold it
+//!    ([`IsOpen`]). A node that says no refuses to resume the session for a while.
+//! 2. If none holds it, the node ends the session and notifies all members ([`End`]). Otherwise it forgets
+//!    the session, and leaves the decision to the holder.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -53,10 +61,14 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
         });
         async { answer }
     });
+
     let node = grid.downgrade();
     net.answer(move |_, End { sessions }| {
-        let answer = reached(&node, &sessions)
-            .map(|grid| sessions.into_iter().for_each(|session| grid.end_here(session)));
+        let answer = reached(&node, &sessions).map(|grid| {
+            for session in sessions {
+                grid.end_here(session);
+            }
+        });
         async { answer }
     });
 }
@@ -117,6 +129,7 @@ impl Grid {
             return 0;
         }
         let Some(held) = self.ask(&sessions).await else { return 0 };
+
         let count = sessions.len();
         for (session, is_held) in sessions.into_iter().zip(held) {
             let now_us = self.mono_us();
@@ -140,7 +153,9 @@ impl Grid {
             if answer.len() != sessions.len() {
                 return None;
             }
-            held.iter_mut().zip(answer).for_each(|(held, open)| *held |= open);
+            for (is_held, is_open) in held.iter_mut().zip(answer) {
+                *is_held |= is_open;
+            }
         }
         Some(held)
     }
@@ -153,7 +168,12 @@ impl Grid {
         for peer in listeners {
             loop {
                 let sessions = self.inner.sessions.registry.lock().unnotified(peer, MAX_SESSIONS_PER_CALL);
-                let (false, Some(net)) = (sessions.is_empty(), self.net()) else { break };
+                if sessions.is_empty() {
+                    break;
+                }
+                let Some(net) = self.net() else { break };
+
+                // A node that is no longer a member counts as notified.
                 if peers.contains(&peer) {
                     let request = End { sessions: sessions.clone() };
                     if net.call(peer, &request, CALL_TIMEOUT).await.is_err() {

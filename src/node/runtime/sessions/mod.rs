@@ -1,5 +1,8 @@
 //! Client sessions on this node: ids from preallocated blocks, open streams, and the end of sessions.
 //!
+//! A session is the identity under which a client's writes are numbered, so that a retry gets the cached
+//! response.
+//!
 //! A session belongs to the cluster: the control group grants its id, and any node can resume it. So a node
 //! without a stream for a session may end it only after all other nodes have confirmed that they do not hold
 //! it either ([`ending`]). Once it has ended, every node drops its cached responses from the partitions that

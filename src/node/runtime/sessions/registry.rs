@@ -1,4 +1,9 @@
-//! The state of sessions on one node. The time is passed in as an argument.
+//! The state of client sessions on one node: which have streams here, which have ended, and which nodes must
+//! still be told so.
+//!
+//! A session without a stream for too long is *abandoned*. Its client may have resumed it elsewhere, so a
+//! node asks the others before it ends it. Meanwhile the session is *in question* at those nodes, and cannot
+//! be resumed there. The registry performs no I/O, and the time is passed in as an argument.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,9 +21,11 @@ const MAX_ENDED: usize = 65_536;
 /// The sessions that a node knows.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
+    /// The sessions that have a stream here, or had one recently.
     here: HashMap<SessionId, Presence>,
     /// Sessions that another node may be ending, with the time until which they are blocked.
     in_question: BTreeMap<SessionId, u64>,
+    /// The sessions that have ended.
     over: BTreeSet<SessionId>,
     /// Ended sessions, with the nodes that have not been notified yet.
     unnotified: BTreeMap<SessionId, BTreeSet<NodeId>>,
@@ -62,6 +69,7 @@ impl Registry {
         if self.in_question.get(&session).is_some_and(|until_us| now_us < *until_us) {
             return Resumed::InQuestion;
         }
+
         self.in_question.remove(&session);
         self.here.entry(session).or_default().streams += 1;
         Resumed::Yes
@@ -85,6 +93,7 @@ impl Registry {
         if self.over.len() > MAX_ENDED {
             self.over.pop_first();
         }
+
         if !peers.is_empty() {
             self.unnotified.insert(session, peers);
             if self.unnotified.len() > MAX_ENDED {
@@ -120,6 +129,7 @@ impl Registry {
         if self.here.get(&session).is_some_and(|presence| !presence.is_abandoned(now_us)) {
             return true;
         }
+
         self.in_question.retain(|_, until_us| now_us < *until_us);
         self.in_question.insert(session, now_us + IN_QUESTION_US);
         false
@@ -131,12 +141,12 @@ impl Registry {
         unnotified.map(|(session, _)| *session).take(max).collect()
     }
 
-    /// The nodes with pending notifications.
+    /// The nodes with queued notifications.
     pub(super) fn listeners(&self) -> BTreeSet<NodeId> {
         self.unnotified.values().flatten().copied().collect()
     }
 
-    /// Clears the pending notifications of `peer` for these sessions.
+    /// Clears the queued notifications of `peer` for these sessions.
     pub(super) fn notified(&mut self, peer: NodeId, sessions: &[SessionId]) {
         for session in sessions {
             if let Some(peers) = self.unnotified.get_mut(session) {

@@ -28,9 +28,11 @@ impl SecretKey {
         if self.sign(session) == *presented {
             return Ok(());
         }
-        let message = match presented.is_empty() {
-            true => format!("cannot resume session {session} without its secret"),
-            false => format!("this is not the secret of session {session}"),
+
+        let message = if presented.is_empty() {
+            format!("cannot resume session {session} without its secret")
+        } else {
+            format!("this is not the secret of session {session}")
         };
         Err(Error::new(Class::Denied, message)
             .hint("send the `secret` that came with the session, or open another session"))

@@ -1,4 +1,5 @@
-//! The directory with a node's log and snapshots.
+//! The directory with a node's log segments and snapshots. The storage layer does all I/O through the
+//! [`Disk`] trait, which this module implements on the real file system, with a small cache of open files.
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
 
@@ -32,6 +33,7 @@ impl Directory {
         if let Some(handle) = self.open.lock().get(&file) {
             return Ok(handle.clone());
         }
+
         let handle = Arc::new(fs::File::open(self.path_of(file))?);
         if let File::Segment(_) = file {
             self.keep_open(file, handle.clone());
@@ -99,11 +101,10 @@ impl Disk for Directory {
     fn remove(&self, file: File) -> io::Result<()> {
         let removed = fs::remove_file(self.path_of(file));
         self.close(file);
-        named(
-            file,
-            removed
-                .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }),
-        )
+        match removed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => named(file, removed),
+        }
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -124,6 +125,7 @@ impl Disk for Directory {
     }
 }
 
+/// Adds the file's name to an error.
 fn named<T>(file: File, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))
 }

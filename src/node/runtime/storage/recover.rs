@@ -1,4 +1,7 @@
 //! Recovers a node's rows from its data directory, before it joins its cluster.
+//!
+//! Several threads read the snapshots and the log, each for its share of the partitions. Possible data loss
+//! is logged. The node then presents an inventory of what it has found to the control group.
 
 use std::{fs, path::Path, sync::Arc, thread};
 
@@ -47,7 +50,8 @@ impl Recovered {
         }
         if self.inventory().is_some_and(|found| found.others == Integrity::Unsynced) {
             tracing::warn!(
-                "the machine has restarted while this node ran: the writes of its last second may be missing here"
+                "the machine has restarted while this node ran: the writes of its last second may be missing \
+                 here"
             );
         }
     }
@@ -64,11 +68,13 @@ pub(in crate::runtime) fn recover(
     if options.durability() == Durability::Off {
         return check_unused(&path).map(|()| None);
     }
+
     let dir = Directory::new(path.clone());
     let space = create_private_dir(&path).and_then(|()| dir.space()).map_err(|error| {
         Error::invalid(format!("the directory `{}` cannot be used: {error}", path.display()))
             .hint("choose a directory that this user can write to: `--data-dir DIR`")
     })?;
+
     let clock = Clock::start();
     let recovery = Recovery::open(Arc::new(dir), settings(options, node, space.total), Timestamp::UNKNOWN)?;
     let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
@@ -80,6 +86,7 @@ pub(in crate::runtime) fn recover(
             "recovered the rows from disk"
         );
     }
+
     let recovered = Recovered { recovery, on_disk };
     recovered.warn();
     if cluster != 0 && recovered.inventory().is_none() {
@@ -88,6 +95,7 @@ pub(in crate::runtime) fn recover(
     Ok(Some(recovered))
 }
 
+/// Fails if a node without durability finds the rows of an earlier run.
 fn check_unused(path: &Path) -> Result<()> {
     if path.exists() {
         return Err(Error::invalid(format!(
@@ -127,6 +135,7 @@ fn read_partitions(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock
             }
         })
     };
+
     thread::scope(|scope| {
         let shares: Vec<_> = (0..threads).map(|number| scope.spawn(move || share(number))).collect();
         let mut all = RecoveredState::default();

@@ -99,6 +99,8 @@ impl StorageHandle {
         !self.is_stopped.load(Ordering::Relaxed)
     }
 
+    /// The loop of the thread that syncs the log: whenever workers wait for that, and otherwise about once a
+    /// second.
     fn sync(&self, shared: &Shared) {
         let mut due_us = 0;
         while self.is_running() {
@@ -106,6 +108,7 @@ impl StorageHandle {
             if waiting.is_empty() && shared.clock.mono_us() < due_us {
                 continue;
             }
+
             due_us = shared.clock.mono_us() + SYNC_EVERY_US - PAUSE.as_micros() as u64;
             self.syncing_since_us.store(shared.clock.mono_us(), Ordering::Relaxed);
             let is_synced = self.storage.sync();
@@ -113,6 +116,7 @@ impl StorageHandle {
             if !is_synced {
                 thread::sleep(PAUSE);
             }
+
             // A worker that began to wait during this sync may be covered too, but it is queued for the next
             // one.
             for worker in waiting {
@@ -121,6 +125,7 @@ impl StorageHandle {
         }
     }
 
+    /// The loop of the thread that writes snapshots. It also asks the workers for the snapshots that are due.
     fn save(&self, shared: &Shared) {
         let mut tasks = Vec::new();
         let mut last = None;
@@ -131,9 +136,12 @@ impl StorageHandle {
             tasks.retain(|task| {
                 let is_done =
                     self.is_running() && !blocked.contains(&task.partition()) && self.run(task, shared);
-                blocked.extend((!is_done).then_some(task.partition()));
+                if !is_done {
+                    blocked.insert(task.partition());
+                }
                 !is_done
             });
+
             let due = self.storage.due_snapshot();
             match due {
                 // The same snapshot has just failed.
@@ -141,18 +149,20 @@ impl StorageHandle {
                 Some(partition) => shared.post(partition, Message::Compact(partition)),
                 None => {}
             }
-            last = due.filter(|_| due != last);
+            last = if due == last { None } else { due };
         }
     }
 
+    /// Runs a task, and sends its receipt to the partition. Returns false if it has to be run again later.
     fn run(&self, task: &Task, shared: &Shared) -> bool {
         let is_done = self.storage.run(task);
-        if let Some((partition, receipt)) = task.receipt().filter(|_| is_done) {
+        if is_done && let Some((partition, receipt)) = task.receipt() {
             shared.post(partition, Input::Written(partition, receipt));
         }
         is_done
     }
 
+    /// The loop of the thread that reads older entries from the log.
     fn read(&self, shared: &Shared) {
         while self.is_running() {
             for read in self.reads.take() {
@@ -178,6 +188,7 @@ impl StorageHandle {
         lost
     }
 
+    /// The loop of the thread that repairs missing files, seals and deletes segments, and measures the disk.
     fn upkeep(&self, shared: &Shared) {
         // Recovery has already logged the files that were missing at startup.
         let mut lost = self.storage.repair(shared.now().wall);
@@ -188,10 +199,12 @@ impl StorageHandle {
                 repair_us = shared.clock.mono_us() + REPAIR_EVERY_US;
                 lost = self.repair(shared, &lost);
             }
+
             let purge = shared.newest_view.load().purge.clone();
             let disk = self.storage.upkeep(shared.now().wall, &purge);
             let total = self.storage.logged_bytes();
             shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
+
             let before = std::mem::replace(&mut *self.disk.lock(), disk);
             match (before.is_full, disk.is_full, self.storage.failure()) {
                 (false, true, Some(error)) => tracing::error!("{error}; no more writes are acknowledged"),
@@ -229,7 +242,11 @@ impl DiskThreads {
     fn spawn(&mut self, name: &str, work: fn(&StorageHandle, &Shared)) -> Result<()> {
         let shared = self.shared.clone();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            shared.guard(|| shared.storage.iter().for_each(|handle| work(handle, &shared)));
+            shared.guard(|| {
+                if let Some(handle) = &shared.storage {
+                    work(handle, &shared);
+                }
+            });
         });
         self.threads.push(
             thread.map_err(|error| Error::internal(format!("failed to start the disk threads: {error}")))?,
@@ -243,8 +260,11 @@ impl Drop for DiskThreads {
     fn drop(&mut self) {
         let Some(handle) = &self.shared.storage else { return };
         handle.is_stopped.store(true, Ordering::Relaxed);
-        // Cannot fail: the threads catch panics.
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+
+        // Joining cannot fail: the threads catch panics.
+        for thread in self.threads.drain(..) {
+            drop(thread.join());
+        }
         handle.storage.close(self.shared.now().wall);
     }
 }

@@ -1,5 +1,9 @@
 //! Subscriptions over all partitions: a snapshot of the rows, then every change, read from the primaries.
 //!
+//! Each primary has a *feed* of its partition's changes. A *part* is one partition of a subscription, and
+//! *credits* are its flow control. A *token* holds the position of every part, from which a subscriber can
+//! resume.
+//!
 //! [`FanIn`] decides which parts are opened where and when. This module carries its requests and deliveries:
 //!
 //! - [`open`]: opens a subscription, and validates its resume token;

@@ -1,4 +1,5 @@
-//! Opens subscriptions, and validates their resume tokens.
+//! Opens subscriptions: compiles the condition, and determines where each partition starts. That is a
+//! snapshot, the present, or the position in a *resume token*, which an earlier subscription has signed.
 
 use embergrid_catalog::Map;
 use embergrid_core::{
@@ -75,6 +76,7 @@ impl Grid {
     /// Validates a resume token, and returns the start position of every partition.
     fn resume(&self, text: &str, map: &Map, filter: Option<u64>) -> Result<Vec<Start>> {
         let token = Token::decode(text, &self.inner.shared.token_key)?;
+
         let refuse = |what: &str| {
             Err(Error::invalid(format!("the token belongs to another {what}"))
                 .hint("subscribe without a token"))

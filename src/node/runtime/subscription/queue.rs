@@ -1,4 +1,8 @@
-//! The deliveries that wait for one subscriber.
+//! The queue of deliveries that wait for one subscriber.
+//!
+//! Workers push without blocking, and one task takes the inputs: either a subscription on this node, or the
+//! long poll of another node. All queues of a node share a byte count, so that the slowest subscriber can be
+//! ended when they take too much memory.
 
 use std::{
     collections::VecDeque,
@@ -49,7 +53,7 @@ impl Reader {
     }
 }
 
-/// The subscribers of a session whose queues are not empty, in the order of their turns.
+/// The subscribers of a session whose queues are not empty, in the order in which they are served.
 #[derive(Debug, Default)]
 pub(super) struct ReadyList {
     ids: Mutex<VecDeque<SubscriberId>>,

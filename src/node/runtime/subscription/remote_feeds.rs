@@ -1,4 +1,8 @@
-//! Reads the feeds of another node, for all subscriptions of this one.
+//! Reads the change feeds of another node, for all subscriptions of this one.
+//!
+//! One task per node runs a *session*: it sends the subscriptions' commands in batches, and long-polls for
+//! their deliveries. If a call fails, the session ends, and its subscriptions are told to open their parts
+//! again.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,8 @@
 //! Serves this node's change feeds to subscribers on other nodes.
+//!
+//! Each other node has one *session* here for all its subscribers. It sends their commands in [`Change`]
+//! calls, and fetches their deliveries with a long poll. A session ends when its node begins a newer one, or
+//! stops polling.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -22,8 +26,8 @@ const EXPIRY_US: u64 = 10_000_000;
 const MAX_SUBSCRIBERS: usize = 65_536;
 /// The approximate maximum size of a poll's response.
 const ANSWER_BYTES: usize = 1 << 20;
-/// The approximate size of one subscriber's turn in a response, so that a snapshot does not hold up the
-/// events of others.
+/// The approximate size that one subscriber adds to a response before the next is served, so that a snapshot
+/// does not hold up the events of others.
 const TURN_BYTES: usize = 64 << 10;
 
 /// The subscribers that one other node has here.
@@ -82,7 +86,7 @@ pub(super) fn change(grid: &Grid, from: NodeId, change: Change) -> Result<Inputs
 
 /// Handles a long poll: returns the queued deliveries of a session, and waits up to [`HOLD`] for the first.
 pub(super) async fn poll(grid: Grid, from: NodeId, number: u64) -> Result<Inputs> {
-    // A pending poll must not keep a stopping node alive.
+    // A waiting poll must not keep a stopping node alive.
     let shared = Arc::downgrade(&grid.inner.shared);
     drop(grid);
 

@@ -1,4 +1,5 @@
-//! The registry of this node's subscribers.
+//! The registry of this node's subscribers. It routes the deliveries of the change feeds to each subscriber's
+//! queue, and ends the slowest subscribers when the queues together exceed their memory limit.
 
 use std::{
     collections::HashMap,
@@ -85,7 +86,7 @@ impl Subscribers {
         }
     }
 
-    /// Has the subscriptions of this node check for silent parts.
+    /// Asks each subscription of this node to check for partitions that have gone silent.
     pub(super) fn check_local(&self) {
         for queue in self.queues.read().values().filter(|queue| queue.is_local()) {
             queue.push(Input::Check);

@@ -1,4 +1,7 @@
-//! The elements of a tensor as JSON: one flat array, or arrays that are nested as its shape is.
+//! The elements of a tensor as JSON, in the Open Inference Protocol.
+//!
+//! A request may give them as one flat array, or as arrays that are nested as the shape is. They are parsed
+//! straight into a vector of the model's type, without a tree of JSON values. A response is always flat.
 
 use std::fmt;
 
@@ -45,7 +48,7 @@ fn float(kind: Kind, text: &str) -> Option<f64> {
     }
 }
 
-/// Rounds through 64 bits, as NumPy does.
+/// Parses an `f32`. It rounds through 64 bits, as NumPy does, and refuses a number that overflows.
 fn single(text: &str) -> Option<f32> {
     let wide = float(Kind::F32, text)?;
     Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())
@@ -74,8 +77,9 @@ impl<'de, T> DeserializeSeed<'de> for Nested<'_, T> {
         if !self.shape.is_empty() {
             return json.deserialize_any(self);
         }
+
         let text: &RawValue = de::Deserialize::deserialize(json)?;
-        let at: _ = self.elements.len();
+        let at = self.elements.len();
         let misfit =
             || de::Error::custom(format_args!("element {at} does not fit the datatype: {:.40}", text.get()));
         self.elements.push((self.parse)(text.get()).ok_or_else(misfit)?);
@@ -104,6 +108,7 @@ impl<'de, T> Visitor<'de> for Nested<'_, T> {
                 return Err(de::Error::invalid_length(read, &self));
             }
         }
+
         match array.next_element()? {
             Some(de::IgnoredAny) => {
                 Err(de::Error::custom(format_args!("an array has more than the {len} elements of the shape")))

@@ -1,4 +1,8 @@
-//! The Open Inference Protocol over HTTP.
+//! The Open Inference Protocol over HTTP: the `/v2` API of model servers such as KServe and Triton.
+//!
+//! It lets their clients run a deployed model on tensors, without any map. These handlers only decode and
+//! encode, on another thread if the body is large (`offload`). The service checks the grants and does the
+//! work.
 
 mod data;
 mod request;
@@ -24,6 +28,7 @@ const JSON_LENGTH: &str = "inference-header-content-length";
 
 pub(super) async fn infer(call: Call) -> Result<Response> {
     let model = call.service.model_to_infer(&call.caller, call.segment("model"), call.segment("version"))?;
+
     let mut binary = call.batch_body().await?;
     let bytes = binary.len();
     let version = model.clone();
@@ -31,6 +36,7 @@ pub(super) async fn infer(call: Call) -> Result<Response> {
     let memory = call.service.request_memory(&call.caller);
     let decode = move || Ok((request::decode(&version, &json, &binary, &memory)?, memory));
     let ((inputs, form), memory) = offload(bytes, decode).await?;
+
     let outputs = call.service.infer(&call.caller, &model, inputs).await?;
     let bytes = tensor::size(&outputs);
     offload(bytes, move || response::encode(&model, &outputs, &form, &call.headers, &memory)).await

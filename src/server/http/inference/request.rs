@@ -1,4 +1,8 @@
-//! Decodes an inference request: JSON, and after it the binary tensors in the order of their inputs.
+//! Decodes a request of the Open Inference Protocol into the input tensors of a model.
+//!
+//! The body is JSON. An input has its elements either there, or in binary form after the JSON, where such
+//! tensors follow each other in the order of their inputs. The wrappers `List` and `Short` bound what a
+//! client can make the parser allocate, and `Object` refuses an array in place of a struct.
 
 use axum::http::HeaderMap;
 use embergrid_base::row::with_bare_words;
@@ -19,7 +23,9 @@ use super::{JSON_LENGTH, data, response::Form};
 /// Binary tensors follow the JSON, whose length is then in the header `Inference-Header-Content-Length`.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "Inference")]
-#[schemars(extend("examples" = [{"inputs": [{"name": "amount", "datatype": "FP32", "shape": [1, 1], "data": [12.5]}]}]))]
+#[schemars(extend("examples" = [
+    {"inputs": [{"name": "amount", "datatype": "FP32", "shape": [1, 1], "data": [12.5]}]}
+]))]
 pub(crate) struct Request<'a> {
     id: Option<Short<String>>,
     parameters: Option<Short<Parameters>>,
@@ -98,6 +104,7 @@ fn inputs(mut inputs: Inputs<'_>, given: &[Object<Input<'_>>], mut binary: &[u8]
             _ => Err(Error::invalid("it needs either `data` or a `binary_data_size`")),
         })?;
     }
+
     if !binary.is_empty() {
         return Err(Error::invalid(format!(
             "the last {} bytes of the body belong to no input",
@@ -107,12 +114,14 @@ fn inputs(mut inputs: Inputs<'_>, given: &[Object<Input<'_>>], mut binary: &[u8]
     inputs.finish()
 }
 
+/// Reads which outputs the request asks for, and whether it wants each in binary form.
 fn form(model: &ModelVersion, request: Request<'_>) -> Result<Form> {
     let named = request.outputs.map_or_else(Vec::new, |Short(outputs)| outputs);
     let mut parameters = named.iter().filter_map(|output| output.parameters);
     if parameters.any(|parameters| parameters.classification.or(parameters.shared_memory_region).is_some()) {
         return Err(unsupported_output());
     }
+
     let by_default =
         request.parameters.and_then(|Short(parameters)| parameters.binary_data_output).unwrap_or(false);
     let is_binary =

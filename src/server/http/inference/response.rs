@@ -1,4 +1,7 @@
-//! Encodes an inference response.
+//! Encodes the output tensors of a model as a response of the Open Inference Protocol.
+//!
+//! The body is JSON. The outputs that the client wants in binary form follow it, and a header then gives the
+//! length of the JSON.
 
 use std::io::Read;
 
@@ -61,7 +64,8 @@ enum Contents<'a> {
     Binary { binary_data_size: usize },
 }
 
-/// `tensors` are all outputs of the model. `memory` grows by each before it is encoded.
+/// Encodes the outputs that `form` asks for. `tensors` are all outputs of the model. `memory` grows by the
+/// size of each before it is encoded.
 pub(super) fn encode(
     model: &ModelVersion,
     tensors: &[Tensor],
@@ -74,28 +78,35 @@ pub(super) fn encode(
     for &(at, is_binary) in &form.outputs {
         let output = &model.outputs[at];
         let Tensor { shape, data } = &tensors[at];
-        memory
-            .take(tensor::size(&tensors[at..=at]) + if is_binary { 0 } else { data.len() * NUMBER_BYTES })?;
-        let contents = match is_binary {
-            true => Contents::Binary { binary_data_size: binary.push_mut(tensor::to_bytes(data)?).len() },
-            false => Contents::Json(Flat(data)),
+        let json_bytes = if is_binary { 0 } else { data.len() * NUMBER_BYTES };
+        memory.take(tensor::size(&tensors[at..=at]) + json_bytes)?;
+
+        let contents = if is_binary {
+            Contents::Binary { binary_data_size: binary.push_mut(tensor::to_bytes(data)?).len() }
+        } else {
+            Contents::Json(Flat(data))
         };
         outputs.push(Output { name: &output.name, datatype: tensor::datatype(output.kind), shape, contents });
     }
+
     let head = Head {
         model_name: &model.name,
         model_version: model.version.to_string(),
         id: form.id.as_deref(),
         outputs,
     };
+
     let mut headers = HeaderMap::new();
     let mut body = Vec::new();
     encode::write(&mut body, &head)?;
     if !binary.is_empty() {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         headers.insert(JSON_LENGTH, body.len().into());
-        binary.iter().for_each(|bytes| body.extend_from_slice(bytes));
+        for bytes in &binary {
+            body.extend_from_slice(bytes);
+        }
     }
+
     if body.len() >= COMPRESS_BYTES && accepts_gzip(request) {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         body = gzip(&body)?;
