@@ -29,6 +29,7 @@ impl<R: Read> Read for Bounded<R> {
             let message = format!("a line has more than {MAX_LINE_BYTES} bytes (is a quote left open?)");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
+
         let limit = into.len().min(self.left);
         let read = self.source.read(into.get_mut(..limit).unwrap_or_default())?;
         self.left -= read;

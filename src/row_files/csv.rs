@@ -1,4 +1,9 @@
-//! The CSV reader: maps the header to the schema, and packs each record.
+//! Turns the records of a CSV file into the keys and packed rows of a map.
+//!
+//! The header is matched against the map's schema once, which gives a [`Plan`]: the cell that holds the key,
+//! the cell that holds its affinity (the part that decides the partition), and the column that each other
+//! cell fills. A header that does not fit thus fails once, instead of on every line. The Parquet reader uses
+//! the same plan.
 
 use std::collections::BTreeSet;
 
@@ -33,9 +38,10 @@ pub(super) struct Plan {
     pub(super) affinity: Option<usize>,
     /// Whether `map export` wrote the file.
     pub(super) is_export: bool,
-    /// (cell, column)
+    /// The index of a cell in the record, with the index of the schema's column that it fills.
     pub(super) cells: Vec<(usize, usize)>,
-    /// (cells of the elements in order, column)
+    /// For each vector that is spread over the cells `v_0`, `v_1` and so on: their indices in order, with the
+    /// index of the schema's column.
     pub(super) vectors: Vec<(Vec<usize>, usize)>,
 }
 
@@ -67,6 +73,7 @@ impl Lines {
         if text.is_empty() && !cell.is_quoted {
             return Err(Error::invalid("the key is missing: its cell is empty"));
         }
+
         let key = Key::parse(cell.text, self.shape.key_kind, None)?;
         if !self.plan.is_export {
             self.empty_keys.check(&key)?;
@@ -83,6 +90,7 @@ impl Lines {
         if cell.is_quoted || self.shape.dialect.verbatim.contains(column) {
             return Ok(());
         }
+
         let why = if self.cells.is_null(text) {
             "stands for null"
         } else if WORDS.into_iter().any(|word| word == text && !self.word_keys.insert(word)) {
@@ -99,6 +107,7 @@ impl Lines {
             .key(record.cell(self.plan.key))
             .map_err(|error| error.within(format_args!("column `{}`", self.shape.key)))?;
         let key = export::with_affinity(key, self.plan.affinity.map_or("", |at| record.cell(at).text))?;
+
         let mut builder = self.shape.builder();
         for (from, to) in &self.plan.cells {
             self.set(&mut builder, *to, record.cell(*from))?;
@@ -110,6 +119,7 @@ impl Lines {
                 .collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
         }
+
         Ok(Line {
             number: record.line,
             key,
@@ -138,8 +148,9 @@ impl Lines {
     }
 }
 
-/// Whether the first line for a map without columns is a key, since no column is named like `4711`, `c-17` or
-/// `a@b.c`. But `0` is the header that pandas gives an unnamed column.
+/// Whether a file of keys, for a map without columns, lacks its header. The first line is taken for a key if
+/// it looks like `4711`, `c-17` or `a@b.c`, since no column is named like that. The exception is `0`, which
+/// is the header that pandas gives an unnamed column.
 fn is_bare_key(first_line: &[String], shape: &Shape) -> bool {
     let [text] = first_line else { return false };
     let has_number =
@@ -183,12 +194,17 @@ impl Plan {
                 None => error.hint(format!("its columns are {}", header.join(", "))),
             }
         })?;
+
         if header.iter().any(|name| name == "__op") && !shape.skips("__op", false) {
             return Err(Error::invalid(
                 "the file is a sink's log of changes: its column `__op` may mark deletions",
             )
-            .hint("read it with a source, with `encoding = \"parquet\"`; `--ignore-columns __op` loads every line as a row"));
+            .hint(
+                "read it with a source, with `encoding = \"parquet\"`; `--ignore-columns __op` loads \
+                 every line as a row",
+            ));
         }
+
         let mut plan = Plan {
             key,
             affinity: None,
@@ -201,6 +217,7 @@ impl Plan {
                 plan.add(at, name, shape)?;
             }
         }
+
         plan.vectors.iter().try_for_each(|(cells, column)| complete(cells, *column, &shape.schema))?;
         plan.nothing_missing(shape)?;
         Ok(plan)
@@ -223,6 +240,7 @@ impl Plan {
                 }
             };
         }
+
         if name == export::AFFINITY {
             self.affinity = Some(at);
             return Ok(());
@@ -230,6 +248,7 @@ impl Plan {
         if at == self.key {
             return Ok(());
         }
+
         match element(name, schema) {
             Some((column, index)) => self.add_element(at, column, index, name),
             None => Err(unknown(name, schema)),
@@ -241,6 +260,7 @@ impl Plan {
             self.vectors.push((Vec::new(), column));
             self.vectors.len() - 1
         });
+
         let (cells, _) = &mut self.vectors[found];
         if cells.len() != index {
             return Err(Error::invalid(format!("the column `{name}` is out of order"))
@@ -274,6 +294,7 @@ fn element(name: &str, schema: &Schema) -> Option<(usize, usize)> {
     matches!(schema.columns()[column].kind, Kind::Vector(_)).then_some((column, index))
 }
 
+/// Fails unless the header has a cell for every element of the vector `column`.
 fn complete(cells: &[usize], column: usize, schema: &Schema) -> Result<()> {
     let column = &schema.columns()[column];
     match column.kind {

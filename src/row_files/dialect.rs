@@ -1,4 +1,7 @@
 //! CSV dialects: delimiter, decimal separator, null markers, time zone and encoding.
+//!
+//! A [`Dialect`] holds the options that the user has given for a file. It decodes the file to UTF-8, and
+//! yields [`Cells`], which rewrites each cell into the one notation that the parser of values accepts.
 
 use std::{
     borrow::Cow,
@@ -66,6 +69,7 @@ impl Dialect {
         let mut decoded = DecodeReaderBytesBuilder::new().encoding(encoding).strip_bom(true).build(source);
         let mut head =
             header::head(&mut decoded).map_err(|error| Error::invalid(format!("line 1: {error}")))?;
+
         let announced = header::take_announced(&mut head);
         let delimiter = match self.delimiter {
             Some(delimiter) => u8::try_from(delimiter).ok().filter(u8::is_ascii).ok_or_else(|| {
@@ -73,6 +77,7 @@ impl Dialect {
             })?,
             None => announced.map_or_else(|| header::find_delimiter(&head), Ok)?,
         };
+
         Ok((Cursor::new(head).chain(decoded), delimiter))
     }
 
@@ -110,6 +115,7 @@ impl Cells {
         if cell.trim().is_empty() || self.is_null(cell) {
             return Ok(Cow::Borrowed(""));
         }
+
         if is_number && self.decimal != '.' {
             // The point in `1.234` may be a thousands separator.
             return match cell.contains('.') {
@@ -121,6 +127,7 @@ impl Cells {
                 false => Ok(Cow::Owned(cell.replace(self.decimal, "."))),
             };
         }
+
         Ok(match &self.zone {
             Some(zone) if kind == Kind::Timestamp => {
                 civil(cell).map(|time| zoned(time, zone)).transpose()?.map_or(Cow::Borrowed(cell), Cow::Owned)

@@ -1,5 +1,7 @@
-//! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind
-//! each binding's scores.
+//! Writes the rows of a map as a CSV, JSONL or Parquet file that can be loaded again.
+//!
+//! Each row has its key, the key's affinity (the part that decides the partition), the map's columns, the
+//! row's version, and the model behind each binding's scores.
 //!
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is
 //! loaded, `""` is an empty string and not null, and the columns that only the grid writes are skipped.
@@ -59,6 +61,7 @@ impl Exporter {
         columns.extend(exported(&schema).map(|column| (column.name.as_str(), column.kind)));
         columns.push((VERSION, Kind::I64));
         columns.extend(models.iter().map(|name| (name.as_str(), Kind::Str)));
+
         let encoder = match format {
             Format::Csv => Encoder::Csv,
             Format::Jsonl => Encoder::Jsonl,
@@ -95,6 +98,7 @@ impl Exporter {
         values.extend(indices.map(|at| at.map_or(Scalar::Null, |at| stored.value(at))));
         values.push(Scalar::I64(version.0.cast_signed()));
         values.extend(models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str)));
+
         let texts = iter::once_with(|| json(&key.payload())).chain(values.iter().map(json));
         match &mut self.encoder {
             Encoder::Csv => {

@@ -1,4 +1,7 @@
-//! Files of features, such as a model's training data: rows without keys, whose other columns are ignored.
+//! Reads files of features, such as a model's training data, in CSV, JSONL or Parquet.
+//!
+//! Unlike the files that are loaded into a map, these have no keys. The caller gives a schema of the features
+//! that it wants, and all other columns of the file are ignored.
 
 use std::{collections::BTreeMap, io::Cursor, ops::Range, sync::Arc};
 
@@ -15,6 +18,7 @@ use super::{
     parquet::{Footer, RandomAccess, Value},
 };
 
+/// Receives each packed row.
 type Take<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<()>;
 /// Sets a column of a row from a cell of the file.
 type Set = fn(&mut Builder<'_>, usize, Value<'_>) -> Result<()>;
@@ -42,6 +46,7 @@ impl FeatureFile {
     pub fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
         let of_lens = columns.iter().map(|name| Column::new(*name, Kind::I64).nullable());
         let schema = Schema::new(SchemaId(0), of_lens.collect())?;
+
         let mut lens = vec![None; columns.len()];
         self.read_with(&schema, set_len, &mut |row| {
             let row = RowRef::trusted(&schema, &row)?;
@@ -116,7 +121,9 @@ fn locate<'a>(schema: &Schema, names: impl Iterator<Item = &'a str>) -> Result<V
             Error::invalid(format!("there is no column for the feature `{name}`")).hint(
                 match nearest(name, others) {
                     Some(near) => format!("is it `{near}`? Name the columns as the model names its features"),
-                    None => "give every feature that `embergrid model show` lists; if a binding computes them, use `embergrid binding drift --set-reference`".to_owned(),
+                    None => "give every feature that `embergrid model show` lists; if a binding computes \
+                             them, use `embergrid binding drift --set-reference`"
+                        .to_owned(),
                 },
             )
         })
@@ -134,10 +141,12 @@ fn pack_json(schema: &Schema, line: &[u8], set: Set) -> Result<Vec<u8>> {
     if line.len() > MAX_ROW_BYTES {
         return Err(Error::invalid("it is longer than 1 MiB").hint("write one JSON object per line"));
     }
+
     let members: BTreeMap<String, Box<RawValue>> =
         parse_json(line).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
     let positions = locate(schema, members.keys().map(String::as_str))?;
     let values: Vec<&str> = members.values().map(|value| value.get()).collect();
+
     pack(schema, |builder, at| match values[positions[at]] {
         "null" => set(builder, at, Value::Scalar(Scalar::Null)),
         flag @ ("true" | "false") => set(builder, at, Value::Scalar(Scalar::Bool(flag == "true"))),
@@ -176,6 +185,7 @@ fn set(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
         Value::Text(text) => return set_text(builder, at, text),
         Value::Scalar(scalar) => scalar,
     };
+
     match scalar {
         Scalar::Bool(flag) if is_text => builder.set(at, Scalar::Str(if flag { "True" } else { "False" })),
         Scalar::I32(_) | Scalar::I64(_) if is_text => builder.set(at, Scalar::Str(&scalar.to_string())),

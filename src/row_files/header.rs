@@ -35,8 +35,9 @@ pub(super) fn take_announced(head: &mut Vec<u8>) -> Option<u8> {
     Some(delimiter)
 }
 
-/// Detects the delimiter outside of quotes in the header. Of several candidates, exactly one must occur as
-/// often in the first row.
+/// Detects the delimiter from the characters of the header that are outside of quotes. If the header has
+/// several candidates, as `id;a, cm` does, the delimiter is the only one that occurs equally often in the
+/// first row.
 pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
     let mut is_quoted = false;
     let unquoted: Vec<u8> = head
@@ -50,10 +51,12 @@ pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
     let mut lines = unquoted.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
     let header = lines.next().unwrap_or_default();
     let row = lines.next().unwrap_or_default();
+
     let count = |line: &[u8], delimiter: u8| line.iter().filter(|byte| **byte == delimiter).count();
     let seen: Vec<u8> = DELIMITERS.into_iter().filter(|delimiter| header.contains(delimiter)).collect();
     let steady: Vec<u8> =
         seen.iter().copied().filter(|one| count(header, *one) == count(row, *one)).collect();
+
     match (&seen[..], &steady[..]) {
         ([], _) => Ok(b','),
         ([one], _) | (_, [one]) => Ok(*one),
@@ -71,7 +74,9 @@ pub(super) fn column_names<'h>(header: impl IntoIterator<Item = &'h str>) -> Vec
     let mut repeats: HashMap<String, usize> = HashMap::new();
     let distinct = |name: &str| {
         let mut name = name.trim().to_owned();
-        while let Some(number) = repeats.get_mut(&name).filter(|_| !name.is_empty()) {
+        while let Some(number) = repeats.get_mut(&name)
+            && !name.is_empty()
+        {
             *number += 1;
             name = format!("{name}.{number}");
         }

@@ -1,4 +1,6 @@
-//! The JSONL reader: one JSON object per line.
+//! Turns a JSONL file, which has one JSON object per line, into the keys and packed rows of a map.
+//!
+//! There is no header, so each line is matched against the map's schema on its own.
 
 use std::{
     collections::BTreeMap,
@@ -42,19 +44,22 @@ impl Lines {
         }
     }
 
-    /// Reads the line twice: the member that marks an export decides which columns are skipped, and may come
-    /// last.
+    /// Parses the line in `self.text`. It is read twice, because the member that marks an export decides
+    /// which columns are skipped, and may come last.
     fn line(&mut self) -> Parsed {
         let text = without_bom(&self.text);
         self.members =
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
+
         let key = self.key()?;
         let is_given = |_, name: &str| self.members.contains_key(name) && !self.skips(name);
         require_inputs(&self.shape.schema, &self.shape.model_inputs, is_given).map_err(Fault::Input)?;
         if !self.is_export() {
             self.empty_keys.check(&key)?;
         }
-        let key = match self.member(export::AFFINITY).filter(|_| !self.skips(export::AFFINITY)) {
+
+        let affinity = if self.skips(export::AFFINITY) { None } else { self.member(export::AFFINITY) };
+        let key = match affinity {
             None | Some(Value::Null) => key,
             Some(Value::String(text)) => export::with_affinity(key, text)?,
             Some(other) => {
@@ -62,6 +67,7 @@ impl Lines {
                 return Err(Error::invalid(message).into());
             }
         };
+
         let is_key = |name: &str| name == self.shape.key && self.shape.schema.column(name).is_none();
         let is_export = self.is_export();
         let is_skipped =

@@ -83,7 +83,7 @@ pub struct Shape {
     pub model_inputs: Vec<usize>,
     /// [`Writer::Grid`] reads rolling features and scores from the file, too.
     pub writer: Writer,
-    /// The derived columns that a client's file may bring nevertheless, as history may.
+    /// The derived columns that a client's file may set nevertheless, as when old rows are loaded as history.
     pub writable: Vec<usize>,
     /// The CSV dialect. Its time unit also applies to JSONL.
     pub dialect: Dialect,
@@ -107,7 +107,8 @@ impl Shape {
     /// Whether a column of the file is skipped: it is ignored, unnamed (pandas' index), row metadata, or
     /// a generated column of an export.
     fn skips(&self, name: &str, is_export: bool) -> bool {
-        // The command line has split a name at its commas.
+        // The command line splits its list at commas, so the name `a,b` arrives as the two entries `a` and
+        // `b`.
         let parts = name.split(',');
         name.is_empty()
             || self.ignored.iter().any(|ignored| ignored == name)

@@ -1,4 +1,6 @@
-//! The text of the logical types that Parquet, Avro and Kafka Connect share.
+//! Formats as text the logical types that Parquet, Avro and Kafka Connect share: UUIDs, times of day and
+//! decimals. A map has no such column types, so the text is then parsed by the type of the column that
+//! receives it.
 
 /// Limits of a decimal, whose conversion takes quadratic time. 128 bytes hold 307 digits.
 const MAX_DECIMAL_BYTES: usize = 128;
@@ -10,7 +12,8 @@ pub fn uuid_text(uuid: u128) -> String {
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
 
-/// A time of day as `12:30:01.5`. MySQL's may be negative, or exceed a day.
+/// Formats a time of day as `12:30:01.5`, from `ticks` of 10^-`places` seconds. MySQL's times may be
+/// negative, or exceed a day.
 pub fn time_text(ticks: i64, places: u32) -> String {
     let sign = if ticks < 0 { "-" } else { "" };
     let per_second = 10_u64.pow(places);
@@ -26,6 +29,7 @@ pub fn decimal_text(bytes: &[u8], scale: i64) -> Option<String> {
     if bytes.len() > MAX_DECIMAL_BYTES || scale.unsigned_abs() > MAX_SCALE {
         return None;
     }
+
     let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
     let mut text = magnitude(bytes, is_negative);
     let places = scale.unsigned_abs() as usize;
@@ -38,12 +42,14 @@ pub fn decimal_text(bytes: &[u8], scale: i64) -> Option<String> {
     if is_negative {
         text.insert(0, '-');
     }
+
     Some(text)
 }
 
 /// The decimal digits of the absolute value of a two's complement number.
 fn magnitude(bytes: &[u8], is_negative: bool) -> String {
-    // The least significant digit comes first.
+    // Each byte multiplies the digits by 256 and is added to them. A negative number is negated on the way,
+    // by inverting its bytes and adding 1 to the last. The least significant digit comes first.
     let mut digits = vec![0_u8];
     for (at, byte) in bytes.iter().enumerate() {
         let mut carry = match is_negative {
@@ -52,7 +58,8 @@ fn magnitude(bytes: &[u8], is_negative: bool) -> String {
         };
         for digit in &mut digits {
             carry += u32::from(*digit) << 8;
-            (*digit, carry) = ((carry % 10) as u8, carry / 10);
+            *digit = (carry % 10) as u8;
+            carry /= 10;
         }
         while carry > 0 {
             digits.push((carry % 10) as u8);

@@ -1,4 +1,7 @@
-//! Files of partial updates: each line has a key and some columns.
+//! Reads files of partial updates, in which each line has a key and only the columns to change.
+//!
+//! The ordinary reader of the format parses each line. A [`Patcher`] then turns the row into a patch, which
+//! also records the columns that the line sets.
 
 use std::{fs::File, iter, path::Path};
 
@@ -43,6 +46,7 @@ pub fn read_patches_path(
     if format != Format::Parquet {
         return read_patches(Box::new(file), format, shape, patcher, affinity).map_err(within);
     }
+
     let lines = parquet::Lines::new(file, shape).map_err(within)?;
     let columns = lines.columns();
     Ok(Box::new(lines.map(move |line| patch(&patcher, affinity, line, &columns))))
@@ -59,6 +63,7 @@ fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[us
         ));
         return Err(error.into());
     }
+
     let (key, patch) =
         patcher.patch(key, columns, row).map_err(|error| error.within(format_args!("line {number}")))?;
     Ok(Line { number, key, row: patch.values, assigned: Some(patch.assigned), is_export: false })

@@ -1,4 +1,8 @@
-//! The records of a CSV file, read and written with their quotes: `"NA"` is a string, while `NA` may be null.
+//! Splits a CSV file into records and cells, and writes records.
+//!
+//! The parsing is done by `csv_core`. This module also remembers which cells were quoted, because `"NA"` is a
+//! string while `NA` may be null. And it refuses stray quotes, which would silently merge several lines into
+//! one cell.
 
 use std::{
     borrow::Cow,
@@ -83,7 +87,9 @@ impl Record {
     fn with_text(mut self, text: String) -> Self {
         // Quotes carry no meaning if every cell has them.
         if self.cells.iter().all(|(_, is_quoted)| *is_quoted) {
-            self.cells.iter_mut().for_each(|(_, is_quoted)| *is_quoted = false);
+            for (_, is_quoted) in &mut self.cells {
+                *is_quoted = false;
+            }
         }
         Record { text, ..self }
     }
@@ -103,6 +109,7 @@ impl<'a> Records<'a> {
             has_failed: false,
             first: Record::default(),
         };
+
         let header = records.read()?.ok_or_else(|| Error::invalid("the file is empty"))?;
         records.header = column_names(header.cells().map(|cell| cell.text));
         Ok(Records { first: header, ..records })
@@ -121,6 +128,7 @@ impl<'a> Records<'a> {
             self.has_failed = true;
             Fault::Input(Error::invalid(error.to_string())).at_line(record.line)
         })?;
+
         let text = String::from_utf8(bytes).map_err(|error| {
             let cell =
                 record.cells.partition_point(|(range, _)| range.end <= error.utf8_error().valid_up_to());
@@ -147,6 +155,7 @@ impl RecordParser {
         let bytes = self
             .split(&mut input, &mut record, cells + 1)
             .map_err(|error| Error::invalid(error.to_string()))?;
+
         let len = record.cells.len();
         if len != cells {
             let got = if len > cells { "more".to_owned() } else { len.to_string() };
@@ -156,6 +165,7 @@ impl RecordParser {
         if !input.trim_ascii().is_empty() {
             return Err(Error::invalid("expected one CSV record, got several lines"));
         }
+
         let text = String::from_utf8(bytes).map_err(|_| Error::invalid("the record is not UTF-8"))?;
         Ok(record.with_text(text))
     }
@@ -170,12 +180,15 @@ impl RecordParser {
     ) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let mut part = [0; 256];
+
+        // Skip empty lines first, so that the record gets the number of the line on which it begins.
         record.line = self.reader.line();
         while let Some(end @ [b'\r' | b'\n']) = source.fill_buf()?.get(..1) {
             self.reader.read_field(end, &mut part);
             source.consume(1);
             record.line = self.reader.line();
         }
+
         loop {
             let start = bytes.len();
             let is_quoted = source.fill_buf()?.starts_with(b"\"");
@@ -205,12 +218,15 @@ impl RecordParser {
             if input.is_empty() && is_open {
                 return Err(io::Error::other("a quote is left open until the end of the file"));
             }
+
             let (result, read, written) = self.reader.read_field(input, part);
             if is_quoted && !follow_quotes(&input[..read], self.delimiter, &mut is_open) {
                 return Err(io::Error::other(
-                    "a quoted cell continues after its closing quote (is a quote left open, or one within the cell not doubled?)",
+                    "a quoted cell continues after its closing quote (is a quote left open, or one within \
+                     the cell not doubled?)",
                 ));
             }
+
             source.consume(read);
             bytes.extend_from_slice(&part[..written]);
             match result {
@@ -240,6 +256,7 @@ impl Iterator for Records<'_> {
         if self.has_failed {
             return None;
         }
+
         let expected = self.header.len();
         Some(self.read().transpose()?.and_then(|record| {
             let len = record.cells.len();

@@ -1,4 +1,9 @@
-//! The handle of the service, and its operations on single rows.
+//! Defines [`Service`], the handle through which gRPC, HTTP and connectors use a node, and its operations on
+//! single rows.
+//!
+//! Each such operation only builds a [`Verb`], and passes it to the [pipeline](crate::pipeline), which checks
+//! the caller's grants and runs it at the row's primary. The other modules of this crate add the remaining
+//! methods.
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Startup and shutdown of the service.
+//! Starts and stops the service of a node: opens the audit log, spawns the background tasks, and registers
+//! the handlers for the calls of other nodes.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -63,6 +64,7 @@ impl Service {
             Some(file) => Audit::open(file, &grid)?,
             None => Audit::default(),
         };
+
         let mut tasks = JoinSet::from_iter([audit.clone().run()]);
         let auditor = audit.clone();
         let note = move |request, error| auditor.clone().note_token_request(request, error);
@@ -72,6 +74,7 @@ impl Service {
         let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
         let traffic = RecentTraffic::default();
         tasks.spawn(traffic.clone().record(grid.clone()));
+
         connectors::serve(&grid, host.as_ref());
         let service = Service {
             grid,
@@ -86,6 +89,7 @@ impl Service {
             has_operators_certificate,
             connectors: host,
         };
+
         serve_peers(&service);
         Ok((service, Background { tasks, shutdown, audit }))
     }
@@ -117,7 +121,8 @@ impl Background {
     pub async fn failed(&mut self) -> Error {
         self.tasks.join_next().await;
         Error::internal(
-            "the task that tracks users or rates, guards rollouts, sweeps revision logs or writes the audit log has ended",
+            "the task that tracks users or rates, guards rollouts, sweeps revision logs or writes the \
+             audit log has ended",
         )
     }
 

@@ -1,4 +1,6 @@
-//! Decompresses pages within their declared size. The library has such a limit only for Snappy and Zstandard.
+//! Decompresses Parquet pages without exceeding the size that their headers declare, so that a small file
+//! cannot exhaust memory. The `parquet` crate has such a limit only for Snappy and Zstandard, so the other
+//! codecs are handled here.
 
 use std::io::Read;
 
@@ -39,7 +41,7 @@ impl Codec {
         }))
     }
 
-    /// Replaces the bytes of a page as it is stored. Fails as soon as they exceed `limit`.
+    /// Decompresses a page in place. Fails as soon as it exceeds `limit` bytes.
     pub(super) fn inflate(self, page: &mut Page, limit: usize) -> Result<()> {
         let (stored, level_bytes) = match page {
             Page::DataPageV2 { is_compressed: false, .. } => return Ok(()),
@@ -52,6 +54,7 @@ impl Codec {
         let (levels, values) = stored
             .split_at_checked(level_bytes)
             .ok_or_else(|| corrupt("a page is shorter than its levels"))?;
+
         let inflated = match (self, values) {
             (_, []) => return Ok(()),
             (Codec::Gzip, _) => read_stream(levels.chain(MultiGzDecoder::new(values)), limit),
@@ -69,6 +72,7 @@ impl Codec {
         let mut page = vec![0; limit];
         let (head, into) = page.split_at_mut_checked(levels.len())?;
         head.copy_from_slice(levels);
+
         let framed = if matches!(self, Codec::Lz4) { read_hadoop_frames(values, into) } else { None };
         let len = framed.or_else(|| lz4_flex::block::decompress_into(values, into).ok())?;
         page.truncate(levels.len() + len);
@@ -85,8 +89,8 @@ fn read_stream(stream: impl Read, limit: usize) -> Result<Vec<u8>> {
     Ok(page)
 }
 
-/// A frame has its decompressed size, and then blocks that each begin with their stored size. Returns the
-/// bytes written.
+/// Decompresses LZ4 in Hadoop's framing, and returns the number of bytes written. A frame has its
+/// decompressed size, and then blocks that each begin with their stored size.
 fn read_hadoop_frames(mut frames: &[u8], into: &mut [u8]) -> Option<usize> {
     let size = |from: &mut &[u8]| Some(u32::from_be_bytes(from.split_off(..4)?.try_into().ok()?) as usize);
     let mut len = 0;

@@ -1,4 +1,9 @@
-//! Decodes one column: physical values and their levels become one cell per row.
+//! Decodes one column of a Parquet file into one cell per row.
+//!
+//! Parquet stores only the values that are not null, and two sequences of levels. A *definition level* below
+//! the maximum stands for a null or an empty list, and a *repetition level* of 0 begins a new row. The
+//! `parquet` crate reads values and levels. This module converts the values by their logical type, and puts
+//! the nulls and lists back.
 
 use ::parquet::{
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
@@ -32,6 +37,7 @@ pub(super) enum Cell {
     Text(String),
     /// Little-endian floats.
     Vector(Vec<u8>),
+    /// The values of one leaf column within a list or a map, each with its repetition level.
     Entries(Vec<Entry>),
     /// The reason why only this row cannot be read.
     Invalid(&'static str),
@@ -63,6 +69,7 @@ impl Cell {
             Some(Cell::Text(text)) => rounds_integer(Kind::F32, text, nearest),
             _ => false,
         };
+
         match number {
             Some(number) if is_rounded(number) => {
                 *self = Cell::Invalid(
@@ -139,6 +146,7 @@ impl Column {
                 levels.read(from, rows, |it| binary(logical, it.into()))
             }
         }?;
+
         let cells = self.assemble(&levels, values);
         if cells.len() != rows {
             return Err(external(corrupt("a column has fewer rows than its row group")));
@@ -152,6 +160,7 @@ impl Column {
         if defined == 0 {
             return values;
         }
+
         let mut values = values.into_iter();
         let mut next = |level: i16| if level == defined { values.next() } else { None };
         if self.descriptor.max_rep_level() == 0 {
@@ -161,11 +170,13 @@ impl Column {
                 .map(|it| next(*it).unwrap_or(Cell::Fixed(Scalar::Null)))
                 .collect();
         }
+
         if self.keeps_entries {
             let mut cells = levels.definition.iter().map(|it| next(*it).unwrap_or(Cell::Fixed(Scalar::Null)));
             let rows = levels.repetition.chunk_by(|_, level| *level > 0);
             return rows.map(|row| Cell::Entries(row.iter().copied().zip(&mut cells).collect())).collect();
         }
+
         // One level below that of an element is the empty list.
         let element = self.descriptor.repeated_ancestor_def_level();
         let mut lists = Vec::new();
@@ -177,7 +188,9 @@ impl Column {
                     Cell::Vector(Vec::new())
                 });
             }
-            if let Some(list) = lists.last_mut().filter(|_| level >= element) {
+            if level >= element
+                && let Some(list) = lists.last_mut()
+            {
                 list.push(next(level));
             }
         }
@@ -247,8 +260,7 @@ fn decimal(unscaled: i128, scale: u8) -> Cell {
 
 /// A decimal beyond `i128`.
 fn wide_decimal(bytes: &[u8], scale: u8) -> Cell {
-    let text =
-        Some(bytes).filter(|bytes| bytes.len() <= 32).and_then(|bytes| decimal_text(bytes, scale.into()));
+    let text = if bytes.len() <= 32 { decimal_text(bytes, scale.into()) } else { None };
     text.map_or(Cell::Invalid("the decimal has more than 256 bits"), Cell::Text)
 }
 

@@ -1,7 +1,8 @@
 //! Transcodes pages of `DELTA_LENGTH_BYTE_ARRAY` and `DELTA_BYTE_ARRAY` to `PLAIN`.
 //!
-//! The library's decoders allocate by a count that they do not check, and expand shared prefixes without a
-//! limit. A failed allocation would end the process.
+//! The decoders of the `parquet` crate allocate by a count that they do not check, and expand shared prefixes
+//! without a limit. A failed allocation would end the process. So each page is measured here first, and the
+//! crate sees only the plain result.
 
 use ::parquet::{
     basic::{Encoding, Type},
@@ -31,18 +32,22 @@ pub(super) fn to_plain(page: &mut Page, column: &ColumnDescriptor) -> Result<()>
         Type::FIXED_LEN_BYTE_ARRAY => Some(column.type_length().unsigned_abs() as usize),
         _ => return Err(malformed()),
     };
+
     let count = u64::from(page.num_values());
     require_room(count * LENGTHS_BYTES)?;
     let (levels, encoded) =
         level_bytes(page, column).and_then(|at| page.buffer().split_at_checked(at)).ok_or_else(malformed)?;
     let values = Values::parse(encoded, count, has_prefixes).ok_or_else(malformed)?;
+
     let bytes = levels.len() as u64 + values.plain_bytes();
     require_room(bytes)?;
     let mut plain = Vec::with_capacity(bytes as usize);
     plain.extend_from_slice(levels);
     values.write_plain(&mut plain, width).ok_or_else(malformed)?;
+
     if let Page::DataPage { buf, encoding, .. } | Page::DataPageV2 { buf, encoding, .. } = page {
-        (*buf, *encoding) = (plain.into(), Encoding::PLAIN);
+        *buf = plain.into();
+        *encoding = Encoding::PLAIN;
     }
     Ok(())
 }
@@ -110,6 +115,7 @@ impl<'a> Values<'a> {
             if width.is_none() {
                 plain.extend_from_slice(&u32::try_from(prefix + suffix).ok()?.to_le_bytes());
             }
+
             let start = plain.len();
             plain.extend_from_within(previous.start..previous.start + prefix);
             plain.extend_from_slice(self.suffixes.split_off(..suffix)?);
@@ -124,14 +130,18 @@ fn lengths(from: &mut Cursor<'_>, max_count: u64) -> Option<Vec<u32>> {
     if from.0.is_empty() {
         return Some(Vec::new());
     }
+
     let zigzag = |value: u64| ((value >> 1) ^ (value & 1).wrapping_neg()) as u32;
     let block_len = from.varint()? as usize;
     let miniblocks = from.varint()? as usize;
     let miniblock_len = block_len.checked_div(miniblocks).filter(|len| *len > 0 && len.is_multiple_of(8))?;
     let count = from.varint().filter(|count| *count <= max_count)? as usize;
+
     let mut last = zigzag(from.varint()?);
     let mut lengths = Vec::with_capacity(count);
-    lengths.extend((count > 0).then_some(last));
+    if count > 0 {
+        lengths.push(last);
+    }
     while lengths.len() < count {
         let min_delta = zigzag(from.varint()?);
         // The last block has a width for each unused miniblock too, but no bytes.

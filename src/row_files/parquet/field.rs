@@ -1,4 +1,8 @@
-//! The fields of a file's schema: their names and logical types.
+//! Flattens the schema of a Parquet file, which is a tree, into a list of fields with names and logical
+//! types.
+//!
+//! Each leaf of a struct becomes a field that is named by its dotted path. An unsupported type is only
+//! recorded here, so that it fails a read only if its field is selected.
 
 use ::parquet::{
     basic::{ConvertedType, LogicalType, Repetition, TimeUnit, Type},
@@ -72,14 +76,20 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
     if column.max_rep_level() == 0 {
         return named(path.len(), logical(column), Form::Single);
     }
+
+    // The leaf is within a list or a map. Descend to the first repeated node on its path.
     let root = schema.get_column_root_ptr(leaf);
     let mut parent = None;
     let mut node = &root;
     let mut parts = 1;
     while node.get_basic_info().repetition() != Repetition::REPEATED && parts < path.len() {
         let Some(child) = node.get_fields().iter().find(|child| child.name() == path[parts]) else { break };
-        (parent, node, parts) = (Some(node), child, parts + 1);
+        parent = Some(node);
+        node = child;
+        parts += 1;
     }
+
+    // If the parent is annotated as a list or a map, it is the collection and gives the field its name.
     let annotated = parent.filter(|parent| parent.get_basic_info().converted_type() != ConvertedType::NONE);
     let has_one_leaf = node.is_primitive() || (node.get_fields().len() == 1 && parts + 1 == path.len());
     let is_numeric = |logical: &Logical| match logical {
@@ -92,6 +102,7 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
         .ok()
         .filter(|logical| has_one_leaf && column.max_rep_level() == 1 && is_numeric(logical))
         .ok_or_else(|| "a map, or a list of other than numbers".to_owned());
+
     named(
         parts - usize::from(annotated.is_some()),
         elements,
@@ -99,7 +110,8 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
     )
 }
 
-/// The library derives the legacy annotation from the modern one wherever there is an equivalent.
+/// The logical type of a column, or a description of it if it is unsupported. Most arms match the legacy
+/// annotation, which the `parquet` crate derives from the modern one wherever there is an equivalent.
 pub(super) fn logical(column: &ColumnDescriptor) -> Result<Logical, String> {
     use ConvertedType as Legacy;
     Ok(match (column.logical_type_ref(), column.converted_type()) {

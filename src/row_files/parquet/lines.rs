@@ -26,6 +26,7 @@ pub(crate) struct Lines {
     packer: Packer,
 }
 
+/// Turns one row of a batch into a key and a packed row.
 struct Packer {
     shape: Shape,
     plan: Plan,
@@ -39,6 +40,8 @@ impl Lines {
     pub(crate) fn new(file: File, shape: &Shape) -> Result<Self> {
         let size = file.metadata().ok().filter(|file| file.is_file()).ok_or_else(needs_seek)?.len();
         let footer = Footer::read(Arc::new(LocalFile { file: file.into(), size }))?;
+
+        // The plan skips a column without a name, so the ignored ones get an empty name.
         let is_ignored = |name: &str| {
             let is_within =
                 |parent: &String| name.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.'));
@@ -49,12 +52,14 @@ impl Lines {
             .map(|name| if is_ignored(name) { String::new() } else { name.to_owned() })
             .collect();
         let plan = Plan::new(&header, shape)?;
+
         let mut fields: Vec<usize> = plan.cells.iter().map(|(field, _)| *field).collect();
         let is_local = |field: &usize| shape.dialect.timezone.is_some() && footer.is_local_time(*field);
         let local_times = fields.iter().copied().filter(is_local).collect();
         fields.extend(
             plan.vectors.iter().flat_map(|(fields, _)| fields).chain(&plan.affinity).chain([&plan.key]),
         );
+
         let cells = shape.dialect.cells()?;
         let packer =
             Packer { shape: shape.clone(), plan, cells, local_times, empty_keys: EmptyKeys::default() };
@@ -78,13 +83,15 @@ impl Iterator for Lines {
                 let within = |error: Error| Fault::Row(error.within(format_args!("row {}", row + 1)));
                 return Some(self.packer.line(batch, row).map_err(within));
             }
+
             let mut reader = self.reader.take()?;
             let batch = match reader.next_batch() {
                 Ok(batch) => batch?,
                 Err(error) => return Some(Err(Fault::Input(error))),
             };
             let rows = batch.rows();
-            (self.reader, self.batch) = (Some(reader), Some((batch, rows)));
+            self.reader = Some(reader);
+            self.batch = Some((batch, rows));
         }
     }
 }
@@ -99,6 +106,7 @@ impl Packer {
             Some(Value::Scalar(Scalar::Str(text))) => export::with_affinity(key, text)?,
             Some(_) => return Err(Error::invalid(format!("expected a string in `{}`", export::AFFINITY))),
         };
+
         let mut builder = self.shape.builder();
         for (field, column) in &self.plan.cells {
             self.set(&mut builder, *column, *field, batch.value(*field, row)?)?;
@@ -108,6 +116,7 @@ impl Packer {
             let elements = elements.collect::<Result<Vec<_>>>()?;
             set_elements(&mut builder, *column, elements.iter().map(String::as_str))?;
         }
+
         Ok(Line {
             number: row + 1,
             key,

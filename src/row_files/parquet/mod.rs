@@ -1,15 +1,19 @@
 //! Apache Parquet files, read and written column by column, without Arrow.
 //!
-//! | Parquet type | is read as | is written for |
-//! |---|---|---|
-//! | boolean | `bool` | `bool` |
-//! | integers of any width and sign | `i32`, `i64` | `i32`, `i64` |
-//! | float16, float, double | `f32`, `f64` | `f32`, `f64` |
-//! | decimal of up to 76 digits, UUID, time of day, interval (ISO 8601) | text, parsed by the type of its column | |
-//! | string, enum, JSON | `str` | `str` |
-//! | binary, BSON, geometry (WKB) | `bytes` | `bytes` |
-//! | timestamp in any unit, INT96, date | `timestamp`, rounded down to milliseconds | `timestamp` (milliseconds, UTC) |
-//! | list of numbers | vector | vector (list of floats) |
+//! The Parquet types are read as follows:
+//!
+//! - boolean: `bool`
+//! - integers of any width and sign: `i32`, `i64`
+//! - float16, float, double: `f32`, `f64`
+//! - decimal of up to 76 digits, UUID, time of day, interval (ISO 8601): text, parsed by the type of its
+//!   column
+//! - string, enum, JSON: `str`
+//! - binary, BSON, geometry (WKB): `bytes`
+//! - timestamp in any unit, INT96, date: `timestamp`, rounded down to milliseconds
+//! - list of numbers: vector
+//!
+//! Each type of column is written as its Parquet counterpart: a timestamp in milliseconds and UTC, and a
+//! vector as a list of floats.
 //!
 //! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps. A timestamp
 //! without a time zone is read as UTC, unless `map load` is given `--timezone`; a date is its midnight in
@@ -41,7 +45,8 @@ fn corrupt(why: impl std::fmt::Display) -> Error {
     Error::invalid(format!("not a valid Parquet file: {why}"))
 }
 
-/// Carries an error through the library, so that a failure of the storage keeps its class.
+/// Carries one of our errors through the `parquet` crate, so that a failure of the storage is not reported as
+/// a corrupt file.
 fn external(error: Error) -> ParquetError {
     ParquetError::External(Box::new(error))
 }

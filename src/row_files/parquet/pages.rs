@@ -1,4 +1,9 @@
-//! The pages of a column chunk: read ahead, and charged to a memory budget.
+//! Supplies the `parquet` crate with the pages of a column chunk (one column of one row group), in bounded
+//! memory.
+//!
+//! The crate trusts the sizes in a file, so a small hostile file could make it allocate without limit.
+//! [`Chunk`] reads ahead, and checks each page header before the crate sees it. [`Pages`] decompresses each
+//! page, and charges it to a [`Budget`] that all columns of the row group share.
 
 use std::{
     ops::Range,
@@ -50,6 +55,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
+    /// Releases the charge for the pages that only the previous batch needed.
     pub(super) fn begin_batch(&mut self) {
         self.used -= std::mem::take(&mut self.finished);
     }
@@ -76,14 +82,17 @@ impl Chunk {
         if start > end || end > self.end {
             return Err(external(corrupt("a page ends after its column")));
         }
+
         // A large page is not kept beside its decompressed copy.
         if end - start > self.read_ahead {
             return self.file.read(start..end).map_err(external);
         }
+
         let (offset, bytes) = &mut *self.buffer.lock();
         if start < *offset || end > *offset + bytes.len() as u64 {
             let ahead = self.end.min(start + self.read_ahead);
-            (*offset, *bytes) = (start, self.file.read(start..ahead).map_err(external)?);
+            *bytes = self.file.read(start..ahead).map_err(external)?;
+            *offset = start;
         }
         Ok(bytes.slice((start - *offset) as usize..(end - *offset) as usize))
     }
@@ -147,10 +156,12 @@ impl Pages {
                 Error::invalid(format!("the column `{}` has a fixed size above 64 KiB", column.name()));
             return Err(external(error.hint("write it as a byte array of variable size")));
         }
+
         let (start, len) = chunk.byte_range();
         if start + len > file.size() {
             return Err(external(corrupt("a column ends after the file")));
         }
+
         let read_ahead = read_ahead.max(2 * MAX_HEADER_BYTES);
         let bytes = Arc::new(Chunk {
             file: file.clone(),
@@ -159,6 +170,7 @@ impl Pages {
             buffer: Mutex::default(),
             page_bytes: AtomicUsize::new(0),
         });
+
         let compression = if codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let stored = chunk.clone().into_builder().set_compression(compression).build()?;
         Ok(Pages {
@@ -173,6 +185,8 @@ impl Pages {
         })
     }
 
+    /// Adds a page to the budget. A dictionary stays charged for the whole row group. A data page stays
+    /// charged until the end of the batch in which its successor is read.
     fn charge(&mut self, page: &Page) -> Result<()> {
         let mut budget = self.budget.lock();
         let bytes = page.buffer().len() as u64;
@@ -185,6 +199,7 @@ impl Pages {
                 bytes + if self.column.max_rep_level() > 0 { values * self.element_bytes } else { 0 };
             budget.used += self.charged;
         }
+
         if budget.used > MAX_BATCH_BYTES {
             return Err(external(too_large("the pages of some rows need", MAX_BATCH_BYTES)));
         }
@@ -197,6 +212,7 @@ impl PageReader for Pages {
         if let Some(page) = self.peeked.take() {
             return Ok(Some(page));
         }
+
         let Some(mut page) = self.inner.get_next_page()? else { return Ok(None) };
         if let Some(codec) = self.codec {
             codec.inflate(&mut page, self.chunk.page_bytes.load(Relaxed)).map_err(external)?;

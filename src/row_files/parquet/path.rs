@@ -1,5 +1,7 @@
-//! Paths into lists and maps. Only the leaf column at the end of a path is read, and the keys of the maps on
-//! its way.
+//! Resolves a path such as `tags[1]` into the lists and maps of a Parquet file.
+//!
+//! [`Place::find`] follows the path through the schema once, and [`Place::cell`] then picks the value out of
+//! each row. Only the leaf column at the end of the path is read, and the keys of the maps on its way.
 
 use ::parquet::{
     basic::{ConvertedType, Repetition},
@@ -43,8 +45,8 @@ impl Place {
         field_of: &mut dyn FnMut(usize) -> usize,
     ) -> Option<Self> {
         use ConvertedType::{LIST, MAP, MAP_KEY_VALUE};
-        // A repeated node outside an annotated list is both the list and its element.
         let mut picks = Vec::new();
+        // A repeated node outside an annotated list is both the list and its element.
         let mut is_bare_list = is_repeated(node);
         while is_bare_list || node.is_group() {
             match (node.get_basic_info().converted_type(), steps.first()?) {
@@ -63,7 +65,9 @@ impl Place {
                         Step::Element(number) => number.to_string(),
                     };
                     picks.push(Pick::Key { field: field_of(leaf), key });
-                    (node, leaf) = (child(pair, 1)?, leaf + 1);
+                    // The keys are the first leaf of a map, and the values follow.
+                    node = child(pair, 1)?;
+                    leaf += 1;
                 }
                 (_, Step::Member(name)) => {
                     let at = node.get_fields().iter().position(|member| member.name() == name)?;
@@ -75,6 +79,7 @@ impl Place {
             }
             *steps = &steps[1..];
         }
+
         Some(Place { field: field_of(leaf), picks })
     }
 
@@ -92,6 +97,7 @@ impl Place {
         if self.picks.is_empty() {
             return Some(cell_of(self.field));
         }
+
         let mut indices = Vec::with_capacity(self.picks.len());
         for pick in &self.picks {
             let index = match pick {

@@ -1,4 +1,9 @@
-//! Reads some columns of a file in batches of rows. It holds about one page and the dictionary of each.
+//! Reads selected columns of a Parquet file in batches of rows.
+//!
+//! [`Footer::read`] checks and parses the metadata, [`Footer::select`] chooses the fields, and the resulting
+//! [`Reader`] yields one [`Batch`] after another. It holds only about one page and the dictionary of each
+//! column. The `parquet` crate panics on some corrupt input, so its decoders run within `guarded`, which
+//! turns a panic into an error.
 
 use std::{
     fs::File,
@@ -57,9 +62,9 @@ impl RandomAccess for LocalFile {
     fn read(&self, range: Range<u64>) -> Result<Bytes> {
         let mut file = self.file.lock();
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        file.seek(SeekFrom::Start(range.start))
-            .and_then(|_| file.read_exact(&mut bytes))
-            .map_err(|error| Error::invalid(format!("cannot be read: {error}")))?;
+        let failed = |error: std::io::Error| Error::invalid(format!("cannot be read: {error}"));
+        file.seek(SeekFrom::Start(range.start)).map_err(failed)?;
+        file.read_exact(&mut bytes).map_err(failed)?;
         Ok(bytes.into())
     }
 }
@@ -77,6 +82,7 @@ pub struct Footer {
 impl Footer {
     /// Fails with `invalid` if the file is not Parquet; other errors are the file's.
     pub fn read(file: Arc<dyn RandomAccess>) -> Result<Self> {
+        // A file ends with its footer, the footer's length in four bytes, and the magic number.
         let end = file.size().checked_sub(8).ok_or_else(|| corrupt("it is too short"))?;
         let len = match file.read(end..end + 8)?[..] {
             [a, b, c, d, b'P', b'A', b'R', b'1'] => u64::from(u32::from_le_bytes([a, b, c, d])),
@@ -86,6 +92,7 @@ impl Footer {
         if len > end.min(MAX_FOOTER_BYTES) {
             return Err(corrupt("its footer is larger than the file, or than 64 MiB"));
         }
+
         let bytes = file.read(end - len..end)?;
         thrift::check_footer(&bytes)
             .ok_or_else(|| corrupt("its footer is malformed, or its schema too deep or too large"))?;
@@ -97,6 +104,7 @@ impl Footer {
             ParquetMetaDataReader::decode_metadata_with_options(&bytes, Some(&options))
         })?;
         let fields = guarded(|| Ok(fields(metadata.file_metadata().schema_descr())))?;
+
         let mut rows = 0_u64;
         let ends = metadata.row_groups().iter().map(|group| {
             rows = rows.checked_add(group.num_rows().try_into().ok()?)?;
@@ -164,11 +172,14 @@ impl Footer {
         for at in fields {
             let Field { name, logical, .. } = &self.fields[at];
             let logical = logical.as_ref().map_err(|what| {
-                Error::invalid(format!("the column `{name}` has an unsupported type: {what}"))
-                    .hint("cast it to a number, a string or a timestamp, or leave it out; a source can also name an element, as in `tags[1]`")
+                Error::invalid(format!("the column `{name}` has an unsupported type: {what}")).hint(
+                    "cast it to a number, a string or a timestamp, or leave it out; a source can also \
+                     name an element, as in `tags[1]`",
+                )
             })?;
             selected.push((at, *logical));
         }
+
         selected.sort_by_key(|(at, _)| *at);
         selected.dedup();
         Ok(Reader { footer: Arc::new(self.clone()), selected, row: 0, group: None })
@@ -197,7 +208,8 @@ impl Reader {
     /// Continues at the row of this index. Earlier row groups are not read.
     pub fn seek(&mut self, row: u64) {
         if row != self.row {
-            (self.row, self.group) = (row, None);
+            self.row = row;
+            self.group = None;
         }
     }
 
@@ -208,15 +220,21 @@ impl Reader {
             self.group = None;
             return Ok(None);
         }
+
         let mut group = match self.group.take().filter(|group| !group.rows.is_empty()) {
             Some(group) => group,
             None => guarded(|| self.open_group())?,
         };
         let cells = guarded(|| group.read(group.rows.end))?;
+
         let mut columns: Vec<_> = self.footer.fields.iter().map(|_| Vec::new()).collect();
-        self.selected.iter().zip(cells).for_each(|((at, _), cells)| columns[*at] = cells);
+        for ((field, _), cells) in self.selected.iter().zip(cells) {
+            columns[*field] = cells;
+        }
+
         let rows = self.row..group.rows.start;
-        (self.row, self.group) = (rows.end, Some(group));
+        self.row = rows.end;
+        self.group = Some(group);
         Ok(Some(Batch { footer: self.footer.clone(), rows, columns }))
     }
 
@@ -226,6 +244,7 @@ impl Reader {
         let index = ends.partition_point(|end| *end <= self.row);
         let group: &RowGroupMetaData = metadata.row_group(index);
         let rows = group.num_rows().unsigned_abs();
+
         let read_ahead = READ_AHEAD_BYTES / self.selected.len().max(1) as u64;
         let budget = Arc::default();
         let mut columns = Vec::new();
@@ -237,6 +256,7 @@ impl Reader {
             columns.push(Column::new(chunk.column_descr_ptr(), *logical, keeps_entries, pages));
             bytes = bytes.saturating_add(chunk.uncompressed_size().unsigned_abs());
         }
+
         let batch_rows = (BATCH_BYTES / (bytes / rows).max(1)).clamp(1, MAX_BATCH_ROWS);
         let mut group = RowGroup { columns, rows: ends[index] - rows..ends[index], batch_rows, budget };
         while group.rows.start < self.row {

@@ -1,14 +1,19 @@
-//! Checks of Thrift metadata (compact protocol) before the library sees it, which trusts sizes and recurses
-//! without a limit.
+//! Checks the footer and the page headers of a Parquet file before the `parquet` crate ("the library") sees
+//! them.
+//!
+//! Both are encoded in Thrift's compact protocol. The library trusts their sizes and recurses without a
+//! limit, so a hostile file could exhaust memory or the stack. The checks walk the same bytes without
+//! building the values, and return `None` for anything malformed or too large.
 
 use Shape::{Binary, Bool, Byte, Int, Size, Struct, Unread};
 
-/// The maximum size of the paths of all columns together. The library copies the names of all its groups for
-/// each.
+/// The maximum size of the paths of all columns together. For each column, the library copies the names of
+/// all groups that enclose it.
 const MAX_PATHS_BYTES: u64 = 64 << 20;
 /// The maximum nesting of a schema, and of Thrift values.
 const MAX_DEPTH: usize = 32;
 
+// Type codes of the compact protocol.
 const I32: u8 = 5;
 const BINARY: u8 = 8;
 const LIST: u8 = 9;
@@ -52,6 +57,7 @@ pub(super) fn page_size(header: &[u8]) -> Option<u64> {
 
 /// Checks that a footer is well-formed, and that its schema is a tree of limited depth and size.
 pub(super) fn check_footer(footer: &[u8]) -> Option<()> {
+    // Field 2 of the footer is the schema.
     Cursor(footer).fields(&mut |cursor, id, kind| match (id, kind) {
         (2, LIST) => cursor.schema(),
         (2, _) => None,
@@ -137,11 +143,13 @@ impl Cursor<'_> {
         for _ in 0..elements {
             let mut children = 0;
             let mut path_bytes = size_of::<String>() as u64;
+            // Field 4 of an element is its name, and field 5 its number of children.
             self.typed(SCHEMA_ELEMENT, &mut |id, value| match id {
                 4 => path_bytes += value,
                 5 => children = value,
                 _ => {}
             })?;
+
             if let Some((missing, parent_bytes)) = groups.last_mut() {
                 *missing -= 1;
                 path_bytes += *parent_bytes;
@@ -151,11 +159,14 @@ impl Cursor<'_> {
             if groups.len() > MAX_DEPTH || paths_bytes > MAX_PATHS_BYTES {
                 return None;
             }
+
             while groups.pop_if(|(missing, _)| *missing == 0).is_some() {}
         }
         groups.is_empty().then_some(())
     }
 
+    /// Skips a value of the type code `kind`. The codes 1 and 2 are booleans, 3 is a byte, 4 to 6 are
+    /// integers, and 7 is a double.
     fn skip(&mut self, kind: u8, depth: usize) -> Option<()> {
         match kind {
             _ if depth > MAX_DEPTH => None,

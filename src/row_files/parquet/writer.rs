@@ -1,4 +1,7 @@
 //! Encodes rows as a Parquet file, one row group at a time.
+//!
+//! Parquet is stored by column, so the [`Writer`] buffers the values of each column until they fill a row
+//! group. It does no I/O: the caller takes the encoded bytes as they become available.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -65,6 +68,7 @@ impl Writer {
                 values.len() + 1
             )));
         }
+
         let text: Cow<'_, str>;
         let key = match (self.columns[0].kind, key) {
             (Kind::I64, KeyRef::I64(number)) => Scalar::I64(number),
@@ -78,6 +82,7 @@ impl Writer {
                 Scalar::Str(&text)
             }
         };
+
         for (column, value) in self.columns.iter_mut().zip([key].into_iter().chain(values.iter().copied())) {
             self.buffered_bytes += column.push(value)?;
         }
@@ -120,17 +125,19 @@ impl Buffer {
         Buffer { kind, definition: Vec::new(), repetition: Vec::new(), values: Values::default() }
     }
 
-    /// Returns the memory that the value takes, roughly, in bytes.
+    /// Appends a value, and returns roughly how many bytes of memory it takes.
     fn push(&mut self, value: Scalar<'_>) -> Result<usize> {
         if let Some(kind) = value.kind().filter(|kind| *kind != self.kind) {
             return Err(failed(format_args!("expected {}, got {kind}", self.kind)));
         }
+
         let values = &mut self.values;
         let mut bytes = size_of::<i64>();
         let mut binary = |value: &[u8]| {
             bytes += size_of::<ByteArray>() + value.len();
             ByteArray::from(value.to_vec())
         };
+
         self.definition.push(i16::from(!value.is_null()));
         if matches!(self.kind, Kind::Vector(_)) {
             self.repetition.push(0);

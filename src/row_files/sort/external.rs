@@ -1,4 +1,7 @@
-//! External merge sort: sorted runs are spilled to one temporary file, and merged as they are read.
+//! An external merge sort, for more items than fit into memory.
+//!
+//! Whenever the collected items reach a size limit, they are sorted and appended to one temporary file as a
+//! *run*. At the end, the runs and the items still in memory are merged as they are read.
 
 use std::{
     cmp::Reverse,
@@ -59,11 +62,15 @@ impl<T: Spill> Sorter<T> {
             Some(file) => file,
             None => self.file.insert(Arc::new(tempfile::tempfile_in(&self.directory)?)),
         };
+
         self.items.sort_unstable();
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &**file);
         let start = writer.stream_position()?;
         let count = self.items.len();
-        self.items.drain(..).try_for_each(|item| item.write(&mut writer))?;
+        for item in self.items.drain(..) {
+            item.write(&mut writer)?;
+        }
+
         // Seeking flushes the buffer.
         self.runs.push((start..writer.stream_position()?, count));
         self.bytes = 0;
@@ -80,8 +87,11 @@ impl<T: Spill> Sorter<T> {
                 Box::new((0..count).map(move |_| T::read(&mut reader)))
             }));
         }
+
         let mut merge = Merge { heads: BinaryHeap::new(), runs };
-        (0..merge.runs.len()).try_for_each(|run| merge.advance(run))?;
+        for run in 0..merge.runs.len() {
+            merge.advance(run)?;
+        }
         Ok(Box::new(merge))
     }
 }
@@ -110,8 +120,11 @@ struct Merge<T> {
 }
 
 impl<T: Spill> Merge<T> {
+    /// Moves the next item of a run, if it has one, to the heap.
     fn advance(&mut self, run: usize) -> io::Result<()> {
-        self.heads.extend(self.runs[run].next().transpose()?.map(|item| Reverse((item, run))));
+        if let Some(item) = self.runs[run].next().transpose()? {
+            self.heads.push(Reverse((item, run)));
+        }
         Ok(())
     }
 }

@@ -1,4 +1,10 @@
-//! The lines of a file in the [order of their events](embergrid_base::row::event_order), in bounded memory.
+//! Puts the lines of a file into the [order of their events](embergrid_base::row::event_order), in bounded
+//! memory.
+//!
+//! A row's rolling features aggregate the earlier events of its entity (such as a card), so the order of a
+//! load matters. [`OrderCheck`] finds out in a first pass whether the file is in order already. If not,
+//! [`EventSorter`] sorts it twice. The sort by key raises each line's time to that of the earlier lines with
+//! its key, so that the writes of one row keep their order. The sort by time then gives the result.
 
 mod external;
 
@@ -50,6 +56,7 @@ impl OrderCheck {
         if time_us > self.time_us {
             self.tied.clear();
         }
+
         let entity = if self.spans_entities { 0 } else { key.placement_hash() };
         let before = self.tied.insert(entity, key.clone());
         std::mem::replace(&mut self.time_us, time_us) <= time_us
@@ -98,6 +105,7 @@ impl Sorting {
             }
             self.sorted = by_key.by_time()?;
         }
+
         let line = |ByTime(_, ByKey { key, number, row, .. })| {
             Ok(Line { number, key, row, assigned: None, is_export: self.is_export })
         };
@@ -114,7 +122,8 @@ impl Iterator for Sorting {
             let error =
                 Error::internal(format!("failed to sort the rows in {}: {error}", dir.display()));
             let hint =
-                "set TMPDIR to a directory with free space for twice the rows, or sort the file by time and key";
+                "set TMPDIR to a directory with free space for twice the rows, or sort the file by time \
+                 and key";
             Some(Err(Fault::Input(error.hint(hint))))
         })
     }
@@ -150,7 +159,8 @@ impl EventSorter {
         Ok(self.by_time()?.map(|line| line.map(|ByTime(_, line)| (line.number, line.row))))
     }
 
-    /// Sorts by time. No line comes before an earlier one of its key, so the first is still the event.
+    /// Sorts by time. A line never overtakes an earlier one with its key, so the same line as in the file
+    /// creates the row, and thus counts as the event.
     fn by_time(self) -> io::Result<Sorted<ByTime>> {
         let mut sorter = self.by_time;
         let mut before = None::<SortKey>;
@@ -280,7 +290,9 @@ mod tests {
         ] {
             let (order, lines) = lines(rows);
             let mut check = OrderCheck::new(order, spans_entities);
-            lines.iter().for_each(|line| check.push(line));
+            for line in &lines {
+                check.push(line);
+            }
             assert_eq!(check.is_sorted, is_sorted, "{rows:?}");
         }
     }

@@ -1,4 +1,8 @@
 //! The steps that all administrative calls share: the check of their grants, and their audit record.
+//!
+//! The table of calls in [`embergrid_api::admin`] gives each call a [`CallInfo`], which names the grants that
+//! it needs and says whether it changes anything. [`Service::call`] checks those grants, runs the call's
+//! [`Handle`], and records the outcome, so that no handler can forget either step.
 
 use std::sync::Arc;
 
@@ -50,6 +54,7 @@ impl Service {
     fn begin_call(&self, caller: &Caller, info: &'static CallInfo, subject: &str) -> Result<Context> {
         let catalog = self.grid.catalog();
         caller.authorize(&catalog, info, subject)?;
+
         let mut act = caller.act(info.audit_name, &shown_name(subject));
         match info.effect {
             Effect::Read => act.discard(),
@@ -77,6 +82,7 @@ impl Caller {
             let map = map.inspect_err(|error| self.note_refusal(call, Some(shown_name(subject)), error))?;
             grants.iter().try_for_each(|grant| self.check_indirect(call, action(*grant, map)))
         };
+
         match info.access {
             Access::Any | Access::ByKind | Access::ByHandler(_) => self.check(call, Action::Connect),
             Access::Monitor => self.check(call, Action::Monitor),

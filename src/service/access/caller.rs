@@ -1,4 +1,9 @@
-//! The caller of a request.
+//! The identified client of a request, and the checks of its grants.
+//!
+//! Every method of the service gets a [`Caller`], and asks it whether an action is allowed. A failed check is
+//! written to the audit log. An [`Act`] is the audit record of an administrative action in progress: it
+//! collects details, and is written when the action ends, or when it is dropped because the client has
+//! disconnected.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -76,7 +81,8 @@ impl Caller {
     pub(crate) fn require(&self, need: Need<'_>) -> Result<()> {
         match need {
             Need::Direct(action) => {
-                self.login.check().and_then(|()| self.user().map_or(Ok(()), |user| user.check(action)))
+                self.login.check()?;
+                self.user().map_or(Ok(()), |user| user.check(action))
             }
             Need::Indirect(action) => self.require_indirect(action),
             Need::Neighbour(action) => self.require_indirect(action).map_err(|error| {
@@ -88,6 +94,8 @@ impl Caller {
         }
     }
 
+    /// Checks a grant on a map that the request has not named. The error hides the map's name from a caller
+    /// who may not list that map.
     fn require_indirect(&self, action: Action<'_>) -> Result<()> {
         let is_hidden = || action.subject().is_some_and(|map| !self.may(Action::Describe(&map)));
         self.require(Need::Direct(action)).map_err(|error| match self.name() {
@@ -213,6 +221,7 @@ impl Act {
         if error.is_some() {
             return self.end_rate_limited(error);
         }
+
         let record = self.take_record(None);
         self.caller.audit.note(record).await;
     }

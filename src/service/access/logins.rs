@@ -1,4 +1,8 @@
-//! The currently valid access tokens. Revoking one closes its streams.
+//! The access tokens of local users that are valid at present.
+//!
+//! [`Logins`] is an immutable snapshot, which is replaced when the catalog changes or a token expires. All
+//! streams that were opened with one token share a [`Login`]. Revoking that login closes them, so a
+//! long-lived stream cannot outlive its token or keep grants that were taken away.
 
 use std::{
     collections::HashMap,
@@ -89,14 +93,15 @@ impl Logins {
         self.version < catalog.version || self.next_expiry.is_some_and(|expiry| expiry <= now)
     }
 
-    /// The logins by a newer catalog, or at a later time. Tokens that stay valid keep their login, unless the
-    /// grants change.
+    /// Builds the snapshot for a newer catalog, or for a later time. Tokens that stay valid keep their login,
+    /// unless the grants change.
     pub(super) fn renewed(&self, catalog: &Catalog, now: Timestamp, shutdown: &CancellationToken) -> Self {
         let mut renewed = Logins { version: catalog.version, ..Logins::default() };
         if !catalog.has_users() {
             let anyone = self.anyone.clone();
             renewed.anyone = Some(anyone.unwrap_or_else(|| Login::new(None, shutdown)));
         }
+
         for user in catalog.users() {
             for (token, expires_at) in user.tokens(now) {
                 let has_grants =
@@ -112,9 +117,12 @@ impl Logins {
 
     /// Closes the streams of all logins that are not in `others`.
     pub(super) fn end_all_but(&self, others: &Logins) {
-        if let Some(anyone) = self.anyone.as_ref().filter(|_| others.anyone.is_none()) {
+        if let Some(anyone) = &self.anyone
+            && others.anyone.is_none()
+        {
             anyone.revoke(invalid_token());
         }
+
         for (token, login) in &self.by_token {
             match others.of(*token) {
                 None => login.revoke(invalid_token()),

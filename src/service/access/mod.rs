@@ -74,9 +74,11 @@ impl Access {
             let latest = following.wait_for(|logins| logins.version() >= version).await;
             logins = latest.map_err(|_| Error::shutting_down())?.clone();
         }
+
         if let Some(anyone) = logins.anyone() {
             return Ok(anyone.clone());
         }
+
         let token = token()?;
         match (self.known(&logins, &token), token.as_jwt()) {
             (Some(login), _) => Ok(login),
@@ -141,6 +143,7 @@ async fn follow(grid: Grid, sender: watch::Sender<Arc<Logins>>, shutdown: Cancel
             sender.send_replace(renewed.clone());
             present.end_all_but(&renewed);
         }
+
         let expiry = sender.borrow().next_expiry();
         tokio::select! {
             changed = catalog.changed() => if changed.is_err() { return },
@@ -149,6 +152,7 @@ async fn follow(grid: Grid, sender: watch::Sender<Arc<Logins>>, shutdown: Cancel
     }
 }
 
+/// The time to sleep before the next check of expiries, at most [`EXPIRY_CHECK`].
 fn until(expiry: Option<Timestamp>, now: Timestamp) -> Duration {
     let left_ms = expiry.map_or(i64::MAX, |expiry| expiry.0.saturating_sub(now.0)).max(0);
     Duration::from_millis(left_ms.unsigned_abs()).min(EXPIRY_CHECK)

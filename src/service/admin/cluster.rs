@@ -1,4 +1,8 @@
-//! Operations on the nodes and partitions of the cluster.
+//! The handlers of an operator's calls on nodes and partitions: draining or forgetting a node, resetting lost
+//! partitions, resolving diverged copies, and resetting the time.
+//!
+//! The caller's grants have been checked already. Each handler only names its subject for the audit log, and
+//! passes the change on to the cluster.
 
 use embergrid_api::admin::{
     AffectedNode, AffectedPartitions, ClusterTime, DrainNode, ForgetNode, Keep, ResetLost, ResetTime, Resolve,
@@ -58,6 +62,7 @@ fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result
     if let Some(id) = id.filter(|id| catalog.member(*id).is_some()) {
         return Ok(id);
     }
+
     let mut named: Vec<_> = catalog.members().filter(|member| member.node.name == name).collect();
     if named.iter().any(|member| member.state == preferred) {
         named.retain(|member| member.state == preferred);

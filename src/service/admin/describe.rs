@@ -1,4 +1,5 @@
-//! Descriptions of the encoding of a map's rows.
+//! Describes a map to a client. Clients pack and unpack rows themselves, and for that they need the map's id,
+//! its schemas, and the bindings whose scores are in its rows.
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ impl Service {
         if catalog.restoring.is_some() {
             self.map(name)?;
         }
+
         let found = catalog.map(name)?;
         let mut description = map(&catalog, &self.grid.view(), found)?;
         if !caller.may(Action::Read(name)) {
@@ -31,16 +33,18 @@ impl Service {
     }
 }
 
-/// `view` saves compiling the map, unless it is of another version than the catalog.
+/// Describes a map. Its compiled form is taken from `view`, unless that is of another version than the
+/// catalog.
 fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescription> {
     let schemas = match &map.kind {
         MapKind::Plain => Vec::new(),
         MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
     };
-    let compiled = match view.maps.get(&map.id).filter(|_| view.version == catalog.version) {
-        Some(compiled) => compiled.clone(),
-        None => Arc::new(MapView::compile(catalog, map)?),
+    let compiled = match view.maps.get(&map.id) {
+        Some(compiled) if view.version == catalog.version => compiled.clone(),
+        _ => Arc::new(MapView::compile(catalog, map)?),
     };
+
     let indices = |columns: &[usize]| -> Vec<u32> { columns.iter().map(|column| *column as u32).collect() };
     Ok(v1::MapDescription {
         cluster: catalog.cluster,

@@ -1,5 +1,9 @@
-//! Forgetting entities: their window states are dropped at the primaries, through the partitions' logs. Rows
-//! stay.
+//! Forgets entities: drops their window states, and keeps their rows.
+//!
+//! An entity is the subject of events, such as a card, and its window state is the stored summary from which
+//! its rolling features are read. A caller forgets one entity, or all that have been idle for some time. The
+//! request goes to the primaries, which drop the states through their partitions' logs, so that all replicas
+//! follow.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +30,7 @@ use crate::{
     service::Service,
 };
 
-/// The entities that one entry forgets.
+/// The most entities that one log entry forgets.
 const BATCH: usize = 256;
 /// The partitions of a node that wait for such an entry at the same time.
 const PARALLEL: usize = 16;
@@ -100,13 +104,14 @@ pub(crate) fn parse_entity_key(map: &MapView, name: &str, value: &str) -> Result
 /// they may still have some.
 pub(crate) fn window_states_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, WindowStateIds>)> {
     let map = &view.map;
-    let schema = map.schema().filter(|_| map.rolling.is_some());
+    let schema = if map.rolling.is_some() { map.schema() } else { None };
     let Some(own) = schema.and_then(|schema| schema.columns().get(schema.affinity()?)) else {
         return Err(Error::invalid(format!(
             "the map `{}` has no rolling features, and so no window states",
             map.name
         )));
     };
+
     let mut kinds = BTreeMap::from([(own.name.as_str(), vec![map.id])]);
     for section in view.enricher.iter().flat_map(|enricher| &enricher.sections) {
         if let Some(windows) = section.windows() {
@@ -181,6 +186,7 @@ impl Forget {
                 .filter(is_idle)
                 .map(|window_state| Ok(Key::from_packed(window_state.key())?));
             let mut idle = idle.collect::<Result<Vec<_>>>()?;
+
             // The partition checks this again, but does not say how many it has kept.
             for other in ids.iter().filter(|id| **id != scanned) {
                 for key in std::mem::take(&mut idle) {
@@ -189,6 +195,7 @@ impl Forget {
                     }
                 }
             }
+
             for batch in idle.chunks(BATCH) {
                 let work =
                     JobWork::Forget { ids: ids.to_vec(), entities: batch.to_vec(), idle_since: Some(since) };

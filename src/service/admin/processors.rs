@@ -1,4 +1,6 @@
-//! Versions of entry processors: deployment and removal.
+//! The handlers that deploy and remove versions of entry processors, the WebAssembly modules that read and
+//! change one row on its primary. They add the version and its digest to the audit record, and leave the work
+//! to the node.
 
 use embergrid_api::admin::{DeployProcessor, DeployedProcessor, Done, RemoveProcessor};
 use embergrid_catalog::Command;
@@ -14,6 +16,7 @@ impl Handle<DeployProcessor> for Service {
         let DeployProcessor { processor: name, module, alias } = request;
         cx.act.add_details(alias.iter().map(|alias| format!("alias {}", shown_name(alias))));
         cx.act.add_details([format!("module {}", Digest::of(&module))]);
+
         let (version, created) = self.grid.deploy_processor(&name, module.into(), alias.clone()).await?;
         cx.act.add_details([format!("{name}@{version}")]);
         Ok(DeployedProcessor { name, version, created, alias })

@@ -1,4 +1,6 @@
-//! Replication progress: how far the replicas of every partition are, as their primaries know it.
+//! Asks the primary of every partition for its [`Account`]: its log position, how far its replicas are, and
+//! its undelivered events. The cluster's status shows these, and backups and restores poll them to wait for
+//! the partitions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -37,7 +39,7 @@ impl PartitionRequest for ReplicationProgress {
 pub(crate) async fn progress(grid: &Grid) -> BTreeMap<PartitionId, Account> {
     let mut accounts = BTreeMap::new();
     let take = |partition, account| drop(accounts.insert(partition, account));
-    // Nobody can tell of partitions that are lost.
+    // A partition without a primary has nobody to answer for it.
     let led: Vec<PartitionId> = grid.partitions().filter(|one| grid.primary_of(*one).is_some()).collect();
     // Parts that have arrived count, whatever becomes of the rest.
     let _ = tokio::time::timeout(TIMEOUT, gather(grid, &ReplicationProgress, led, take)).await;

@@ -1,4 +1,8 @@
-//! The calls of an analyst: labels, and drafts of rules.
+//! The calls of an analyst: setting the label of a row, and drafting the rules of a binding.
+//!
+//! A label is a column whose value becomes known after the row was scored, such as whether a payment was
+//! fraud. Several analysts may review one row, so a label is set by compare-and-set: a SQL update whose
+//! condition names the value that the caller has seen.
 
 use embergrid_api::admin::{DraftRules, Labelled, RulesDraft, SetLabel};
 use embergrid_base::row::{Builder, Kind, Parameter, Parameters, RowRef, Scalar, Schema, set_json};
@@ -29,7 +33,8 @@ impl Handle<SetLabel> for Service {
         let row_hash = Digest::of(key.text().as_bytes()).to_string()[..16].to_owned();
         let change = LabelChange::new(&map.map, label, value, previous.unwrap_or(Parameter::Null))?;
         cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);
-        // The grant `label` allows no operation on rows.
+
+        // The grant `label` allows no operation on rows, so the node makes the update with all grants.
         let node = cx.caller.elevated();
         let update = change.update()?;
         match self.execute(&node, &map, &key, update, WriteOptions::default()).boxed().await {
@@ -37,6 +42,8 @@ impl Handle<SetLabel> for Service {
             Err(error) if error.class == Class::Conflict => {}
             Err(error) => return Err(error),
         }
+
+        // The condition has failed. The row's present label tells why.
         let row = self.get(&node, &map, &key).boxed().await?;
         let map = self.latest(&map);
         if change.has(&map.map, &row, "value")? {
@@ -56,7 +63,7 @@ struct LabelChange {
     column: String,
     /// `value` and `previous`.
     parameters: Parameters,
-    /// The value in the audit log, which has no literals but these.
+    /// The value as the audit log shows it: `null`, `true` or `false`, and `?` for any other.
     shown: &'static str,
 }
 
@@ -74,16 +81,19 @@ impl LabelChange {
             ))
             .hint(hint));
         }
+
         let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a label"))?;
         let at = schema.require(&label)?;
         if matches!(schema.columns()[at].kind, Kind::Vector(_)) {
             return Err(Error::invalid("a label that is a vector cannot be compared").hint(BY_UPDATE));
         }
+
         let value = as_stored(schema, at, &value)?;
         if matches!(value, Parameter::Float(number) if number.is_nan()) {
             return Err(Error::invalid("a label cannot be NaN").hint("null takes a label back"));
         }
         let previous = as_stored(schema, at, &previous).map_err(|error| error.within("previous"))?;
+
         let shown = match value {
             Parameter::Null => "null",
             Parameter::Bool(true) => "true",
@@ -99,11 +109,12 @@ impl LabelChange {
         format!("{} = {}", self.label, self.shown)
     }
 
-    /// Of several racing calls, one satisfies the condition.
+    /// The SQL of the update. Of several racing calls, only one satisfies its condition.
     fn update(&self) -> Result<String> {
         let label = &self.column;
         self.sql(&format!(
-            "SET {label} = :value WHERE {label} IS NOT DISTINCT FROM :previous AND {label} IS DISTINCT FROM :value"
+            "SET {label} = :value WHERE {label} IS NOT DISTINCT FROM :previous \
+             AND {label} IS DISTINCT FROM :value"
         ))
     }
 
@@ -117,9 +128,9 @@ impl LabelChange {
         RowFilter::compile(map, Some(&condition))?.matches(row, &StepBudget::for_row())
     }
 
-    /// The refusal for a row with another value, which only a reader is told.
+    /// The refusal for a row with another value. It names that value only to a caller who may read the map.
     fn conflict(&self, caller: &Caller, map: &Map, row: &Record) -> Error {
-        let schema = map.schema().filter(|_| caller.may(Action::Read(&map.name)));
+        let schema = if caller.may(Action::Read(&map.name)) { map.schema() } else { None };
         let present = schema.and_then(|schema| {
             Some(RowRef::trusted(schema, row.value()).ok()?.value(schema.column(&self.label)?).to_string())
         });
@@ -141,6 +152,7 @@ fn as_stored(schema: &Schema, at: usize, value: &Parameter) -> Result<Parameter>
     }?;
     let row = builder.finish_partial()?;
     let stored = RowRef::trusted(schema, &row)?.value(at);
+
     let bytes = match stored {
         Scalar::Str(text) => text.len(),
         Scalar::Bytes(bytes) => bytes.len(),

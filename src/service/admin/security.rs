@@ -1,4 +1,6 @@
-//! Users' access tokens, and the cluster's certificate authority (CA).
+//! The handlers for credentials: showing the caller's identity, replacing a user's access token, and listing,
+//! renewing and switching the cluster's certificate authority (CA). The caller's grants have been checked
+//! already.
 
 use std::time::Duration;
 
@@ -62,6 +64,7 @@ impl Service {
             )
             .hint("trust the CA that signed the file in `tls.certificate`"));
         }
+
         let catalog = self.grid.catalog();
         let certificates = catalog.authorities().iter().map(|authority| authority.certificate.as_str());
         Ok(Authorities { certificates: certificates.collect() })

@@ -1,6 +1,10 @@
 //! Batch requests. A batch is not a transaction: each element succeeds or fails independently, and its result
 //! is at its index.
 //!
+//! An adapter adds the decoded elements to a [`BatchBuilder`], and then takes their results from
+//! [`Batch::next`], in order. The elements are executed a *window* (a limited run of them) at a time, so a
+//! batch can stop when its response is full.
+//!
 //! The [pipeline](crate::pipeline) executes the elements, and [`results`] accounts for the memory of their
 //! results.
 
@@ -49,7 +53,7 @@ pub struct Batch {
     map: Arc<MapView>,
     /// The operations of the well-formed elements.
     operations: Vec<BulkOperation>,
-    /// The others, and those whose rows were not found.
+    /// The malformed elements, and those whose rows were not found.
     refused: VecDeque<Refused>,
     /// Operations may be far longer than their request: null columns take space, and each has a copy of an
     /// update.
@@ -61,7 +65,8 @@ pub struct Batch {
     results: VecDeque<Result<Done>>,
     /// The number of results that were returned, including those of refused elements.
     returned: u64,
-    /// It checks and counts puts and patches. Of other writes it collects the warnings.
+    /// The bookkeeping of a load, which checks and counts puts and patches. Of other writes it only collects
+    /// the warnings.
     load: Load<Done>,
 }
 
@@ -137,6 +142,7 @@ impl BatchBuilder {
                     }
                     Err(fault) => fault,
                 };
+
             let refuse_all = |error: Error| {
                 error
                     .within(format_args!("nothing was done; at index {index}"))
@@ -150,6 +156,7 @@ impl BatchBuilder {
             }
             batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error });
         }
+
         if batch.load.plan().order().is_some() {
             batch.load.queue(batch.operations.iter().map(|put| (&put.key, put.verb.row())));
         }
@@ -172,6 +179,7 @@ impl Batch {
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
         let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
+
         let may_be_complete = self.map.map.schema_to_update()?.affinity().is_none();
         if may_be_complete && self.are_keys_complete().await? {
             return Ok(());
@@ -228,6 +236,7 @@ impl Batch {
                 }
             }
         }
+
         let after = self.operations.len();
         self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
     }
@@ -244,8 +253,10 @@ impl Batch {
         if let Some(refused) = self.refused.pop_front_if(|refused| refused.after == self.answered) {
             return Some(ElementResult::Failed(refused.key, refused.error));
         }
+
         let rest @ [operation, ..] = &self.operations[self.answered..] else { return None };
         self.answered += 1;
+
         if self.results.is_empty() && reached_limit.is_none() {
             let window = match self.result_memory.admit(&operation.verb, rest.len().min(Bulk::WINDOW)) {
                 Ok(most) => &rest[..most],
@@ -257,14 +268,19 @@ impl Batch {
             });
             self.map = self.bulk.service.latest(&self.map);
         }
-        let result =
-            self.results.pop_front().filter(|_| reached_limit.is_none() || !operation.verb.is_read());
+
+        // Once the response is full, the result of a read is dropped. That of an executed write must be
+        // reported.
+        let is_dropped = reached_limit.is_some() && operation.verb.is_read();
+        let executed = self.results.pop_front();
+        let result = if is_dropped { None } else { executed };
         let mut result = result.unwrap_or_else(|| Err(not_run(reached_limit.unwrap_or_default())));
         if let Ok(Done::Read(Some(record))) = &result
             && let Err(error) = self.bulk.service.check_answer(&self.bulk.caller, record.size())
         {
             result = Err(error);
         }
+
         match &result {
             Ok(Done::Read(_)) => {}
             Ok(Done::Written(outcome)) => {
@@ -287,17 +303,24 @@ impl Batch {
         self.load.report(&self.map.map.name, found)
     }
 
-    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile
-    /// is not missed.
+    /// Whether the map may already have rows with windows: a replay (the backfill's pass over the rows) is
+    /// under way, or the load's check finds such a row. The replay is tested first, so that one which ends
+    /// meanwhile is not missed.
     async fn may_have_windows(&mut self) -> Result<bool> {
         let Batch { bulk, map, load, .. } = self;
-        Ok(match load.past_events_check().filter(|_| bulk.caller.may(Action::Read(&map.map.name))) {
-            None => false,
-            Some(_) if bulk.service.grid.catalog().is_replaying(map.map.id) => true,
-            Some(PastEventsCheck::Rows([first, last])) => {
+        let Some(check) = load.past_events_check() else { return Ok(false) };
+        if !bulk.caller.may(Action::Read(&map.map.name)) {
+            return Ok(false);
+        }
+        if bulk.service.grid.catalog().is_replaying(map.map.id) {
+            return Ok(true);
+        }
+
+        Ok(match check {
+            PastEventsCheck::Rows([first, last]) => {
                 has_windows(bulk, map, first).await? || has_windows(bulk, map, last).await?
             }
-            Some(PastEventsCheck::Scan(condition, parameters)) => {
+            PastEventsCheck::Scan(condition, parameters) => {
                 let condition = expr::bind(&condition, &parameters)?.into_owned();
                 bulk.service.has_match(&bulk.caller, map.clone(), condition).await?
             }

@@ -1,4 +1,8 @@
-//! The memory of a batch's results. A key of a few bytes may be answered with a row of a megabyte.
+//! Bounds the memory of a batch's results, since a key of a few bytes may be answered with a row of a
+//! megabyte.
+//!
+//! A batch is executed in *windows* of several operations. Before each, [`ResultMemory::admit`] chooses the
+//! window's size by the longest result so far, and reserves memory from the node's budget for requests.
 
 use embergrid_base::row::MAX_ROW_BYTES;
 use embergrid_catalog::supervisor::MemoryOwner;
@@ -9,7 +13,7 @@ use embergrid_types::{Class, Error, Result};
 
 use crate::{access::Caller, pipeline::Done, service::Service};
 
-/// The results of one window take about this fraction (1/n) of the share of requests.
+/// The results of one window take about this fraction (1/n) of the node's memory for requests.
 const WINDOW_PART: usize = 10;
 
 /// Reserves the results that a response has collected, and sizes the windows by them.
@@ -46,9 +50,11 @@ impl ResultMemory {
             // The others are answered without rows.
             _ => return Ok(wanted),
         };
+
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
+
         // Until a result has shown how long rows are, the worst case of a whole window would fill the share.
         let counted = |count| if self.longest.is_some() { count } else { 1 };
         let reserve = |count| self.reservation.grow_to(self.bytes + counted(count) * each).map(|()| count);

@@ -1,4 +1,5 @@
-//! Protobuf encoding of answers, and decoding of answers from other nodes.
+//! Converts the results of single operations to and from protobuf: it encodes the result of a read, and
+//! decodes that of a write which another node has executed.
 
 use embergrid_client::wire::v1::{self, reply};
 use embergrid_core::{

@@ -91,6 +91,7 @@ impl<'a> Stored<'a> {
             Some(schema) => Contents::Columns(RowRef::trusted(schema, record.value())?),
             None => Contents::Plain(Scalar::Bytes(record.value())),
         };
+
         let version = record.row_version();
         let lineage = record.lineage().map(|from| {
             let (binding, model) = names(map, from.binding);

@@ -1,4 +1,8 @@
-//! Conversions between stored rows and the messages of the wire format.
+//! Converts keys, rows and scores between the node's types and the protobuf messages of the wire format.
+//!
+//! A row has two forms on the wire. The SDK and other nodes use it *packed*, as it is stored, with bindings
+//! named by their ids. Other clients use columns and bindings by name. A row's *lineage* says which binding
+//! and model version each of its scores comes from.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -19,6 +23,7 @@ pub fn key(wire: Option<v1::Key>) -> Result<Key> {
     let payload = wire.payload.as_ref().ok_or_else(|| {
         Error::invalid("the request has no key").hint("give `key` one of `i64`, `str`, `bytes`, `packed`")
     })?;
+
     let payload = match payload {
         Payload::Packed(_) if affinity.is_some() => {
             return Err(
@@ -66,7 +71,7 @@ fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>
         let column = schema.require(name)?;
         let vector;
         let scalar = match value.kind.as_ref() {
-            // Not null: it may be of a kind that only newer clients know.
+            // A missing kind is not taken for null: it may be one that only newer clients know.
             None => {
                 let column = &schema.columns()[column].name;
                 return Err(Error::invalid(format!("the value of the column `{column}` has no known kind"))
@@ -109,6 +114,7 @@ pub fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
         Some(schema) => view.columns = Some(columns(RowRef::trusted(schema, record.value())?)),
         None => view.value = Some(Bytes::copy_from_slice(record.value())),
     }
+
     let named = |from: Lineage<'_>| {
         let (binding, model) = names(map, from.binding);
         let row_version = from.kept_from.unwrap_or(record.row_version()).0;
@@ -138,7 +144,7 @@ pub fn features(map: &MapView, entity_name: Option<&str>, record: &Record) -> Re
     Ok(v1::Columns { values: features.map(|(name, value)| (name.to_owned(), wire_value(value))).collect() })
 }
 
-/// The same as names and values.
+/// The names and values that [`features`] encodes.
 pub fn feature_values<'a>(
     map: &'a MapView,
     entity_name: Option<&str>,
@@ -223,6 +229,7 @@ pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
             _ => RowRef::new(schema, &stored.value)?,
         };
     }
+
     let lineage = stored.lineage.iter().map(|from| match from.model_version {
         Lineage::REFUSED => {
             let unscored = stored.unscored.iter().find(|unscored| unscored.binding_id == from.binding);
@@ -233,6 +240,7 @@ pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
             ..Lineage::scored(BindingId(from.binding), version, from.revision)
         },
     });
+
     Ok(Record::new(&Parts {
         key: key.packed(),
         value: &stored.value,

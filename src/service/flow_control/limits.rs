@@ -1,4 +1,4 @@
-//! Limits for clients.
+//! The configured bounds on the messages, sessions, connections and queries of a node's clients.
 
 use embergrid_client::wire::MAX_FRAME_BYTES;
 
@@ -9,9 +9,9 @@ pub struct Limits {
     pub frame_bytes: usize,
     /// The longest body of an HTTP request that holds a batch of rows, or tensors.
     pub batch_bytes: usize,
-    /// The credit of a session: its operations between decoding and reply.
+    /// The credit of a session: the most operations that it may have between decoding and reply.
     pub session_operations: usize,
-    /// The same in bytes.
+    /// The most bytes of those operations.
     pub session_bytes: usize,
     /// The longest busy polling for the next frame of a session, in microseconds.
     pub busy_poll_us: u32,
@@ -23,7 +23,7 @@ pub struct Limits {
     pub connections: usize,
     /// The longest time of a query, in seconds.
     pub query_timeout_s: u32,
-    /// The work of a query from which it is logged as slow, in milliseconds; 0: never.
+    /// A query that works this many milliseconds or longer is logged as slow. With 0, none is logged.
     pub slow_query_ms: u32,
 }
 

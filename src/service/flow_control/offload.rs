@@ -1,4 +1,8 @@
-//! Moves long work, such as the decoding of a long message, off the threads that serve connections.
+//! Moves long work, such as the decoding of a long message, off the threads that serve connections, where it
+//! would delay every other request of the thread.
+//!
+//! The work runs on one of tokio's blocking threads, under a semaphore with one permit per core. Its closure
+//! and result are type-erased on the way, so that the task machinery is compiled only once.
 
 use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 
@@ -24,6 +28,7 @@ pub async fn offload<T: Send + 'static>(
     if bytes <= INLINE_BYTES {
         return work();
     }
+
     // Not through `always_offload`: each generic layer is compiled once for every caller.
     downcast(run_blocking(&PERMITS, erase(work)).await)
 }
@@ -35,7 +40,7 @@ pub(crate) async fn always_offload<T: Send + 'static>(
     offload_with(&PERMITS, work).await
 }
 
-/// The same, with a permit of another semaphore.
+/// Like [`always_offload`], but takes its permit from the given semaphore.
 pub(crate) async fn offload_with<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> Result<T> + Send + 'static,

@@ -1,5 +1,10 @@
-//! Throttling of bulk writes at a congested node (protocol rule 12). They then queue in their own
-//! connections, where the deadlines of bindings do not run, and not in front of the writes of other clients.
+//! Throttling of bulk writes at a congested node (protocol rule 12).
+//!
+//! A client that loads many rows can fill the queues of the workers or of the scoring threads, so that the
+//! writes of other clients miss their deadlines. While such a queue is congested, a batch that counts as a
+//! bulk write ([`Throttle::is_bulk`]) therefore waits in a [`Line`] for a [`Permit`]. Bulk writes then queue
+//! in their own connections, where the deadlines of bindings do not run, and not in front of the writes of
+//! other clients. A line admits one batch at a time, alternates between users, and bounds every wait.
 
 use std::{
     collections::BTreeMap,
@@ -22,20 +27,21 @@ use tokio::{
     time::timeout,
 };
 
-/// Longer frames and requests count as this long. So those of half the length are always bulk writes.
+/// Longer frames and requests count as having this many operations. So those of at least half this length are
+/// always bulk writes.
 pub(crate) const MAX_COUNTED_LEN: usize = 32;
 /// A single write never waits.
 pub(crate) const MIN_BULK_LEN: usize = 2;
-/// The moving average gives a new length one part in so many.
+/// The moving average of lengths gives a new length the weight `1 / AVERAGED_LENS`.
 const AVERAGED_LENS: usize = 16;
-/// With so many operations in flight, all further writes of a session count as a bulk write.
+/// With this many operations in flight, all further writes of a session count as a bulk write.
 pub(crate) const BULK_IN_FLIGHT: usize = 64;
 /// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
 /// The longest wait in all, however long the line is: the deadlines of operations run meanwhile.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-/// The time for which the line waits for an admitted batch. A session whose client does not read is not
-/// polled.
+/// The longest time for which the line waits until an admitted batch is submitted. That may never happen,
+/// because a session whose client does not read is not polled.
 const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 
 /// The most forwarded batches that wait. Each holds one of the 256 calls that a peer may make at a time,
@@ -76,14 +82,15 @@ impl Throttle {
         if len < MIN_BULK_LEN {
             return false;
         }
+
         let len = len.min(MAX_COUNTED_LEN);
         let sum = self.len_sum.load(Relaxed);
         self.len_sum.store(sum - sum / AVERAGED_LENS + len, Relaxed);
         2 * len >= sum / AVERAGED_LENS
     }
 
-    /// Waits for the turn of so many writes to a map, if they are a bulk write and a queue on their way is
-    /// congested.
+    /// Waits until a batch of `writes` writes to a map may be submitted. Returns `None` at once unless they
+    /// are a bulk write and a queue on their way is congested.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         grid: &Grid,
@@ -94,6 +101,7 @@ impl Throttle {
         if writes < MIN_BULK_LEN {
             return None;
         }
+
         let queue = grid.congested().filter(|queue| passes(map, *queue) && self.is_bulk(writes))?;
         self.join(grid, queue, tenant).await.ok()
     }
@@ -112,6 +120,7 @@ impl Throttle {
             grid.metrics().throttled_batches(name).add(1);
             line.admit(tenant, grid.decongested(queue), admit).await;
         });
+
         pending
     }
 }
@@ -130,6 +139,9 @@ struct Line {
 }
 
 impl Line {
+    /// Sends a permit through `admit` once the batch is at the head of the line and the congestion is
+    /// `relieved`, or it has waited too long. The batch keeps the head until it drops the permit, or for
+    /// [`MAX_SUBMIT_WAIT`].
     async fn admit(
         &self,
         tenant: Tenant,
@@ -145,6 +157,7 @@ impl Line {
             locks = timeout(MAX_WAIT, waiting) => locks,
             () = admit.closed() => return,
         };
+
         let (permit, submitted) = oneshot::channel();
         if admit.send(permit).is_ok() {
             let _ = timeout(MAX_SUBMIT_WAIT, submitted).await;

@@ -1,5 +1,8 @@
-//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one turn), then
-//! yields to the other tasks of its thread.
+//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one time
+//! slice), then yields to the other tasks of its thread.
+//!
+//! Tokio never preempts a task, so long work would otherwise delay all connections of the thread.
+//! [`SessionTurns`] measures its slices by the clock, and [`Turns`] by counting steps of work.
 
 use std::{
     pin::Pin,
@@ -18,8 +21,8 @@ thread_local! {
     static AT_WORK: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
-/// A stream's pause between two turns. It lasts until the thread has polled its sockets and run its other
-/// tasks. A single `Pending` is not enough: tonic then flushes its buffer and polls again immediately.
+/// A stream's pause between two time slices. It lasts until the thread has polled its sockets and run its
+/// other tasks. A single `Pending` is not enough: tonic then flushes its buffer and polls again immediately.
 #[derive(Debug, Default)]
 struct Pause(Option<JoinHandle<()>>);
 
@@ -31,13 +34,13 @@ impl Pause {
     }
 }
 
-/// The turns of a session. It executes its operations in batches, whose time is known only afterwards, so
-/// each batch is sized by the speed of the one before. Work is counted in bytes of parsed update text, or
+/// The time slices of a session. It executes its operations in batches, whose time is known only afterwards,
+/// so each batch is sized by the speed of the one before. Work is counted in bytes of parsed update text, or
 /// their equivalent.
 #[derive(Debug)]
 pub(crate) struct SessionTurns {
     batch_work: u64,
-    /// The time of the batches of this turn.
+    /// The time that the batches of this slice have taken.
     spent_us: u64,
     pause: Pause,
 }
@@ -69,12 +72,12 @@ impl SessionTurns {
         }
     }
 
-    /// Ends the turn without a pause, because the session waits for its socket anyway.
+    /// Ends the slice without a pause, because the session waits for its socket anyway.
     pub(crate) fn end(&mut self) {
         self.spent_us = 0;
     }
 
-    /// Waits for the next turn, if this one is used up.
+    /// Waits for the next slice, if this one is used up.
     pub(crate) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.spent_us < Self::TURN_US {
             return Poll::Ready(());
@@ -83,25 +86,25 @@ impl SessionTurns {
     }
 }
 
-/// The turns of a scan.
+/// The time slices of a scan.
 #[derive(Debug)]
 pub(crate) struct Turns {
-    /// The remaining budget of the current turn.
+    /// The remaining budget of the current slice.
     steps: StepBudget,
-    /// `None` between turns.
+    /// The thread's [`AT_WORK`] permit; `None` between slices.
     permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Turns {
-    /// Begins the first turn.
+    /// Begins the first slice.
     pub(crate) async fn begin() -> Self {
         let mut turns = Turns { steps: StepBudget::new(0), permit: None };
         turns.next().await;
         turns
     }
 
-    /// Records work done. If that exhausts the turn, waits for the next one; the scan may be dropped while it
-    /// waits.
+    /// Records work done. If that exhausts the slice, waits for the next one; the scan may be dropped while
+    /// it waits.
     pub(crate) async fn spend(&mut self, steps: u64) {
         self.steps.spend(steps);
         if self.steps.is_exhausted() {
@@ -113,6 +116,7 @@ impl Turns {
         self.permit = None;
         // The semaphore is never closed.
         self.permit = AT_WORK.with(Arc::clone).acquire_owned().await.ok();
+
         // Yield after acquiring the permit: otherwise this scan would run directly after the previous one.
         yield_now().await;
         self.steps = StepBudget::new(TURN_STEPS);

@@ -1,4 +1,7 @@
-//! Drift reports, and references from stored rows.
+//! The admin calls for drift: how far the rows of a binding have moved from a reference distribution.
+//!
+//! A report covers either live writes or the stored rows that satisfy a condition, and a new reference is
+//! taken from stored rows. This file runs the query for those rows; the grid computes the statistics.
 
 use std::sync::Arc;
 
@@ -59,6 +62,7 @@ impl Service {
         if condition.trim().is_empty() {
             return Err(Error::invalid("`where` is empty").hint("`true` selects all stored rows"));
         }
+
         let condition = expr::bind(condition, parameters)?.into_owned();
         let pages = self
             .query(caller, Query { map: map.clone(), condition, limit: u64::MAX, form: RowForm::Packed })?;

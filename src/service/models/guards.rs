@@ -1,5 +1,9 @@
-//! Drives guarded rollouts: the control leader sums the counts of all nodes, and proposes the verdict
-//! (protocol rule 81).
+//! Drives guarded rollouts, in which a binding's candidate revision serves a growing share of the rows, step
+//! by step.
+//!
+//! A guard is a limit on a share of rows, by which a step passes or is rolled back. Each node counts its own
+//! rows. The control leader (the leader of the catalog's Raft group) periodically sums the counts of all
+//! nodes, and proposes the verdict to the catalog (protocol rule 81).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::audit::{Actor, Audit, Record};
 
-/// Steps are judged at this interval, or at that of a shorter hold.
+/// The interval at which steps are judged, unless a rollout holds its steps for a shorter time.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A node that hangs delays a rollback by at most this long.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,6 +58,7 @@ pub(crate) async fn run(grid: Grid, audit: Audit) {
             None if changes.changed().await.is_ok() => continue,
             None => return,
         }
+
         if grid.leader() == Some(grid.me()) {
             let catalog = grid.catalog();
             let steps: Vec<_> =
@@ -70,6 +75,7 @@ fn candidates(catalog: &Catalog) -> impl Iterator<Item = &Candidate> {
 /// Ends the present step if its guards say so. A proposal that fails is made again at the next interval.
 async fn end_step(grid: &Grid, audit: &Audit, candidate: &Candidate) {
     let Some(GuardVerdict::End(command)) = judge(grid, candidate).await else { return };
+
     let subject = format!(
         "binding {}, revision {} at {}: {}",
         command.binding, command.revision, candidate.percent, command.change
@@ -85,13 +91,15 @@ async fn end_step(grid: &Grid, audit: &Audit, candidate: &Candidate) {
 
 /// Judges the present step by the counts of all nodes; none without a guarded rollout.
 pub(crate) async fn judge(grid: &Grid, candidate: &Candidate) -> Option<GuardVerdict> {
-    let (catalog, Candidate { binding, step, plan: Some(_), .. }) = (grid.catalog(), candidate) else {
-        return None;
-    };
+    let catalog = grid.catalog();
+    let Candidate { binding, step, plan: Some(_), .. } = candidate else { return None };
+
     let request = CountStep { binding: binding.name.clone(), revision: binding.revision, step: *step };
     let answers = grid.call_members(&request, TIMEOUT, async { Ok(request.answer(grid)) }).await;
+
+    // The sum is complete only if every node that leads a partition has answered.
     let mut awaited: BTreeSet<_> =
-        catalog.configurations().iter().filter_map(|held| held.primary_node()).collect();
+        catalog.configurations().iter().filter_map(|configuration| configuration.primary_node()).collect();
     let mut sum = GuardCounts::default();
     for (node, counts) in answers {
         if let Ok(counts) = counts {

@@ -1,5 +1,9 @@
-//! Garbage collection of revision logs: the control leader scans a map, and drops the surplus revisions that
-//! no row names.
+//! Garbage collection of revision logs.
+//!
+//! A binding keeps a log of its revisions. Stored rows name the revisions that gave them their scores,
+//! decisions and reasons, so a *surplus* revision, one that is no longer recent, may be dropped only if no
+//! row names it. The control leader asks the primary of each partition which revisions its rows name, and
+//! proposes to forget the other surplus ones.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -37,6 +41,7 @@ pub(crate) async fn run(grid: Grid) {
     let mut swept = BTreeSet::new();
     let mut retries = tokio::time::interval(FULL_LOG_INTERVAL);
     retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let is_retry = tokio::select! {
             changed = changes.changed() => match changed {
@@ -49,14 +54,14 @@ pub(crate) async fn run(grid: Grid) {
         if grid.leader() != Some(grid.me()) {
             continue;
         }
+
         let surplus = grid.catalog().surplus_revisions();
         let mut present = BTreeSet::new();
         for (map, revisions) in surplus {
             let keys: BTreeSet<_> =
-                revisions.iter().map(|one| (map, one.binding.clone(), one.number)).collect();
-            if (!keys.is_subset(&swept) || (is_retry && grid.catalog().is_revision_log_full(map)))
-                && let Err(error) = sweep(&grid, map, revisions).await
-            {
+                revisions.iter().map(|revision| (map, revision.binding.clone(), revision.number)).collect();
+            let is_due = !keys.is_subset(&swept) || (is_retry && grid.catalog().is_revision_log_full(map));
+            if is_due && let Err(error) = sweep(&grid, map, revisions).await {
                 tracing::warn!(%error, map = map.0, "failed to drop the revisions that no row names");
             }
             present.extend(keys);
@@ -65,16 +70,20 @@ pub(crate) async fn run(grid: Grid) {
     }
 }
 
+/// Drops those of the given revisions that no row of the map names. Stops early once all are known to be
+/// named.
 async fn sweep(grid: &Grid, map: MapId, mut unnamed: Vec<SurplusRevision>) -> Result<()> {
     // Each primary adopts this node's version before it answers, so no later write is served by one of these
     // revisions.
     grid.adopt(grid.catalog().version).await?;
+
     let mut request = FindRefs { map, columns: BTreeSet::new() };
-    for one in unnamed.iter().flat_map(|revision| &revision.refs) {
-        if let RevisionRef::Column(at, _) = one {
-            request.columns.insert(*at);
+    for reference in unnamed.iter().flat_map(|revision| &revision.refs) {
+        if let RevisionRef::Column(column, _) = reference {
+            request.columns.insert(*column);
         }
     }
+
     for partition in grid.partitions() {
         let mut found = BTreeSet::new();
         gather(grid, &request, [partition], |_, refs| found = refs).await?;
@@ -83,6 +92,7 @@ async fn sweep(grid: &Grid, map: MapId, mut unnamed: Vec<SurplusRevision>) -> Re
             return Ok(());
         }
     }
+
     let revisions = unnamed.into_iter().map(|revision| (revision.binding, revision.number)).collect();
     grid.propose(Command::ForgetRevisions { map, revisions }).await.map(drop)
 }
@@ -110,10 +120,11 @@ impl PartitionRequest for FindRefs {
 
 impl FindRefs {
     async fn in_partition(&self, grid: &Grid, partition: PartitionId) -> Result<BTreeSet<RevisionRef>> {
-        // A scan sees only committed rows.
+        // A scan sees only committed rows, so wait for the writes in flight to commit.
         grid.submit_work(self.map, partition, JobWork::Barrier(Barrier::Committed)).await?;
         let schema = grid.view().maps.get(&self.map).and_then(|view| view.map.schema().cloned());
         let schema = schema.ok_or_else(|| no_map(grid, self.map))?;
+
         let mut found = BTreeSet::new();
         let mut scan = PartitionScan::new(self.map, partition);
         while let Some(records) = scan.next_shard(grid)? {
@@ -123,15 +134,20 @@ impl FindRefs {
         Ok(found)
     }
 
+    /// Adds the revisions that a row names to `found`.
     fn mark(&self, schema: &Schema, record: &Record, found: &mut BTreeSet<RevisionRef>) -> Result<()> {
         for from in record.lineage() {
             found.insert(RevisionRef::Score(from.binding, from.revision));
-            found.extend(from.owed_reasons.map(RevisionRef::OwedReasons));
+            if let Some(owed) = from.owed_reasons {
+                found.insert(RevisionRef::OwedReasons(owed));
+            }
         }
+
         let row = read_scanned(schema, record)?;
-        for &at in &self.columns {
-            let number = row.value(at).as_str().and_then(revision_in);
-            found.extend(number.map(|number| RevisionRef::Column(at, number)));
+        for &column in &self.columns {
+            if let Some(number) = row.value(column).as_str().and_then(revision_in) {
+                found.insert(RevisionRef::Column(column, number));
+            }
         }
         Ok(())
     }
@@ -149,7 +165,7 @@ fn revision_in(text: &str) -> Option<u32> {
     revision_of_rule(text)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<FindRefs>(grid, net);
 }

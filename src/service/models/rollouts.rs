@@ -1,4 +1,9 @@
-//! Shadow, canary, promote, rollback, and the revision log of a binding.
+//! The admin calls that change which revision of a binding serves, and the one that lists its revisions.
+//!
+//! A new revision is tried as a *candidate* beside the *stable* one: as a shadow it serves no row, and as a
+//! canary some entities. It is then promoted or rolled back. All four changes go through
+//! [`Service::control_rollout`], which checks the grants, previews the change on a copy of the catalog, and
+//! proposes it.
 
 use embergrid_api::{
     admin::{BindingRevisions, Canary, Promote, Rollback, Shadow},
@@ -61,6 +66,7 @@ impl Handle<BindingRevisions> for Service {
         let call = cx.info.audit_name;
         let name = request.binding.as_str();
         let map = request.map.as_deref();
+
         let is_granted = |map: &str| caller.may(Action::Define(map)) || caller.may(Action::Read(map));
         let last =
             || catalog.maps_of_revisions(name).map(|map| map.name.as_str()).find(|map| is_granted(map));
@@ -76,14 +82,16 @@ impl Handle<BindingRevisions> for Service {
                 caller.check_indirect(call, Action::Read(&binding.spec.map)).map(|()| binding.map)?
             }
         };
+
         let mut log = catalog.revision_log(map, name);
         for revision in &mut log.revisions {
             revision.spec = caller.disclose_binding(name, &revision.spec)?;
         }
-        if let Some((candidate, newest)) = catalog
-            .candidate(name)
-            .filter(|candidate| candidate.binding.map == map)
-            .zip(log.revisions.last_mut())
+
+        // If a guarded rollout is waiting, the entry of the newest revision says for what.
+        if let Some(candidate) = catalog.candidate(name)
+            && candidate.binding.map == map
+            && let Some(newest) = log.revisions.last_mut()
             && let Some(GuardVerdict::Wait(awaited)) = guards::judge(&self.grid, candidate).boxed().await
         {
             newest.event += &format!("; waits for {awaited}");
@@ -110,6 +118,7 @@ impl Service {
         let catalog = cx.catalog.clone();
         let binding = catalog.binding(name)?.clone();
         cx.act.set_subject(format!("binding {name}, revision {}: {action}", binding.newest_revision()));
+
         let service = self.clone();
         let caller = cx.caller.clone();
         let now = self.grid.time_of_day();
@@ -123,6 +132,7 @@ impl Service {
             if let RolloutAction::Shadow(source) = &action {
                 caller.check_candidate(&binding, source)?;
             }
+
             let adds_candidate = matches!(action, RolloutAction::Shadow(_));
             caller.check_rollout(&catalog, &binding, &action)?;
             let command = binding.command_with(action, now, force);
@@ -130,6 +140,7 @@ impl Service {
             if adds_candidate {
                 service.check_footprint(&catalog, &after)?;
             }
+
             let mut report = kind_named(BindingSpec::KIND)?.report(&catalog, &after, &binding.name, now)?;
             report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
             report.changes.extend(after.revision_log_warning(&catalog, binding.map));
@@ -141,10 +152,13 @@ impl Service {
             Ok((command, report, detail::revisions(&after, &binding.name)))
         });
         let (command, report, revisions) = preview.await?;
-        // No retry: after a guard's rollback, the user's would hit the stable revision.
+
+        // An outdated command is not retried. If a guard has just rolled the candidate back, a repeated
+        // rollback by the user would hit the stable revision.
         if let Response::Outdated = self.grid.propose(command).await? {
             return Err(outdated(name, "has just changed"));
         }
+
         cx.act.add_details(revisions);
         cx.act.add_details(force.then(|| "forced".to_owned()));
         Ok(report)
@@ -162,6 +176,7 @@ impl Caller {
         let Err(denied) = self.require(Need::Indirect(Action::Define(&stable.spec.map))) else {
             return Ok(());
         };
+
         let other = match (action, &stable.candidate) {
             (RolloutAction::Shadow(source), _) => Some(catalog.clone().define_candidate(stable, source)?),
             (RolloutAction::Promote { guarded: true } | RolloutAction::Rollback { .. }, Some(candidate)) => {
@@ -178,17 +193,21 @@ impl Caller {
             }
             (RolloutAction::Promote { guarded: false } | RolloutAction::Canary { .. }, _) => None,
         };
+
         if denied.class == Class::Denied && other.is_some_and(|other| stable.differs_only_in_rules(&other)) {
             return Ok(());
         }
+
         let denied = denied
             .within("the grant `rules` covers only the shadow, guarded rollout and rollback of other rules");
         Err(match action {
-            RolloutAction::Shadow(CandidateSource::File(_)) if denied.class == Class::Denied => denied.hint(format!(
-                "begin with the file that `embergrid get binding {}` prints, and change only `rules`, `otherwise` and `fallback`; \
-                 other changes take the grant `admin:{}`",
-                stable.name, stable.spec.map
-            )),
+            RolloutAction::Shadow(CandidateSource::File(_)) if denied.class == Class::Denied => {
+                denied.hint(format!(
+                    "begin with the file that `embergrid get binding {}` prints, and change only `rules`, \
+                     `otherwise` and `fallback`; other changes take the grant `admin:{}`",
+                    stable.name, stable.spec.map
+                ))
+            }
             _ => denied,
         })
     }
@@ -201,10 +220,13 @@ impl Caller {
         source: &CandidateSource,
     ) -> Result<Option<String>> {
         let spec = binding.candidate_spec(source)?;
-        let other = spec.model_name().filter(|model| Some(*model) != binding.spec.model_name());
-        other
-            .map(|model| self.require(Need::Direct(Action::Predict(model))).map(|()| model.to_owned()))
-            .transpose()
+        if let Some(model) = spec.model_name()
+            && Some(model) != binding.spec.model_name()
+        {
+            self.require(Need::Direct(Action::Predict(model)))?;
+            return Ok(Some(model.to_owned()));
+        }
+        Ok(None)
     }
 }
 

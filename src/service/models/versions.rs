@@ -1,4 +1,5 @@
-//! Versions of models: deployment and removal.
+//! Deploys and removes the versions of models, and adds to reports what this node has measured of their
+//! speed. The grid does the deployment itself; this file checks the grants and fills in the audit record.
 
 use embergrid_api::{
     admin::{Leftovers, RemoveModel},
@@ -30,9 +31,10 @@ impl Handle<RemoveModel> for Service {
         let reference = format!("{}@{version}", shown_name(&model));
         cx.act.add_details(detail::model(&cx.catalog, &reference));
         cx.act.set_subject(reference);
+
         self.grid.propose(Command::RemoveModel { model: model.clone(), version }).await?;
         Ok(Leftovers {
-            leftovers: Vec::from_iter(self.grid.catalog().model_removal_warning(&model, version)),
+            leftovers: self.grid.catalog().model_removal_warning(&model, version).into_iter().collect(),
         })
     }
 }
@@ -47,10 +49,12 @@ impl Service {
         upload: BoxFuture<'_, Result<Package>>,
     ) -> Result<Deployed> {
         let mut act = caller.begin("Admin/Deploy", Action::Deploy(name), &shown_name(name))?;
-        // Not part of the work, because an abandoned upload has changed nothing.
+
+        // The upload is not part of the audited work below, because an abandoned upload has changed nothing.
         let package = upload.await;
         let manifest = package.iter().flat_map(|package| &package.manifest);
         act.add_details(manifest.map(|text| format!("manifest {}", Digest::of(text.as_bytes()))));
+
         let work = async {
             let package = package?;
             // The token may have been revoked during the upload.

@@ -1,4 +1,9 @@
-//! Scatter-gather: a request that the primary of every partition answers for its part.
+//! Scatter-gather: sends a request to the primary of every partition, and collects their answers.
+//!
+//! A subject implements [`PartitionRequest`], registers it with [`serve`] on every node, and calls
+//! [`gather`]. The partitions are grouped by the node that leads them, so each node gets one call. If a
+//! partition fails, for example because its primary has changed, [`FanOut`] decides whether and when it is
+//! asked again.
 
 use std::{any::Any, future::Future, time::Duration};
 
@@ -92,6 +97,7 @@ async fn gather_any(
         for (node, partitions) in fan_out.assign(&grid.primaries(), grid.mono_us())? {
             asked.spawn(ask_node(node, partitions));
         }
+
         let due_us = fan_out.next_due_us();
         tokio::select! {
             Some(parts) = asked.join_next() => {
@@ -118,6 +124,7 @@ async fn ask<R: PartitionRequest>(
     if node == grid.me() {
         return request.answer(&grid, partitions).await;
     }
+
     let sent = NodeRequest { catalog: grid.view().version, request, partitions };
     match grid.call_node(node, &sent, CALL_TIMEOUT).await {
         Ok(parts) => parts,

@@ -1,4 +1,5 @@
-//! Partition scan: the rows of one partition that this node leads, shard by shard.
+//! Reads all rows of a map in one partition that this node leads. They come one shard (a part of the
+//! replica's table) at a time, so that the caller can yield in between.
 
 use embergrid_core::{
     store::{Cursor, Record},
@@ -26,9 +27,11 @@ impl PartitionScan {
     pub(crate) fn next_shard(&mut self, grid: &Grid) -> Result<Option<Vec<Record>>> {
         let Some(from) = self.next else { return Ok(None) };
         let shard = grid.scan(self.map, self.partition, from)?;
+        // The cursor is valid only in the replica at which the scan began.
         if *self.replica.get_or_insert(shard.replica) != shard.replica {
             return Err(Primaries::elsewhere(self.partition, Some(grid.me())));
         }
+
         self.next = shard.next;
         Ok(Some(shard.records))
     }

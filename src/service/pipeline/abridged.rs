@@ -1,6 +1,8 @@
-//! The row in the reply to a forwarded write whose client does not get it. The forwarding node reads only its
-//! scores, decisions and context status. A short request can make a long row, by a lookup or a patch, and the
-//! replies of a batch must fit into one message.
+//! Shortens the row in the reply to a forwarded write, if the client will not get that row.
+//!
+//! The forwarding node reads only the row's scores, decisions and context status, so its other texts and
+//! bytes can be emptied. This matters because a short request can make a long row, by a lookup or a patch,
+//! and the replies of a batch must fit into one message.
 
 use embergrid_base::row::{CONTEXT, Kind, Scalar, Schema, with_scores};
 use embergrid_core::store::{Parts, Record};
@@ -8,18 +10,22 @@ use embergrid_core::store::{Parts, Record};
 /// Shorter rows are not worth a copy.
 const MIN_BYTES: usize = 4 << 10;
 
-/// A long row with all other texts and bytes emptied; none if the row stays as it is.
+/// A copy of a long row in which the texts and bytes that the forwarding node does not read are empty; none
+/// if the row stays as it is.
 pub(super) fn abridged(schema: &Schema, record: &Record) -> Option<Record> {
     if record.size() < MIN_BYTES {
         return None;
     }
+
     let unread =
         schema.columns().iter().enumerate().filter(|(_, column)| !column.is_score && column.name != CONTEXT);
-    let emptied = Vec::from_iter(unread.filter_map(|(at, column)| match column.kind {
-        Kind::Str => Some((at, Scalar::Str(""))),
-        Kind::Bytes => Some((at, Scalar::Bytes(&[]))),
-        _ => None,
-    }));
+    let emptied: Vec<_> = unread
+        .filter_map(|(index, column)| match column.kind {
+            Kind::Str => Some((index, Scalar::Str(""))),
+            Kind::Bytes => Some((index, Scalar::Bytes(&[]))),
+            _ => None,
+        })
+        .collect();
     Some(Record::new(&Parts {
         value: &with_scores(schema, record.value(), &emptied).ok()?,
         ..record.parts()

@@ -1,4 +1,7 @@
-//! The pipeline's answers, and the sink that converts them to a protocol's format.
+//! The answers to row operations, and the sinks that receive them.
+//!
+//! The pipeline passes each [`Answer`] to an [`AnswerSink`], which converts it to its protocol's format. The
+//! sink in this file, [`EncodedReplies`], produces protobuf.
 
 use embergrid_client::wire::{
     Element, Packed, TAG,
@@ -72,6 +75,7 @@ impl AnswerSink for EncodedReplies {
             Answer::Forwarded(reply, _) => return self.ready.push_with(reply, &[(TAG, tag)]),
             Answer::Read { found, map, only_version } => answers::read(map, found, only_version),
             Answer::Written { outcome: Ok(ref mut outcome), map, has_row } => {
+                // Only the forwarding node will read this row, and not the client.
                 if self.needs_rows
                     && !has_row
                     && let (Some(schema), Some(record)) = (map.map.schema(), &mut outcome.record)
@@ -79,6 +83,7 @@ impl AnswerSink for EncodedReplies {
                 {
                     *record = short;
                 }
+
                 return self.encoder.written(tag, map, outcome, has_row || self.needs_rows, |reply| {
                     self.ready.push_packed(reply, &[])
                 });

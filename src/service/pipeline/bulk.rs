@@ -1,5 +1,9 @@
 //! Bulk execution: many operations from one request, answered in order and retried like
 //! [single](super::single) ones.
+//!
+//! The operations are cut into *windows* of at most [`Bulk::WINDOW`], which run one after the other, each
+//! through a pipeline of its own. No key occurs twice in a window, so retries within it cannot reorder the
+//! operations on a row. (These windows are unrelated to the window states of rolling features.)
 
 use std::{
     collections::{HashMap, HashSet},
@@ -57,7 +61,7 @@ impl BulkBuilder {
         BulkBuilder { map, idempotency_key, occurrences: HashMap::new() }
     }
 
-    /// The operation of the element at `index`, where malformed elements count too.
+    /// The operation of the request's element at `index`. Malformed elements count towards the index too.
     pub(crate) fn operation(&mut self, index: usize, key: Key, verb: Verb) -> BulkOperation {
         let occurrence =
             |row: &Key| *self.occurrences.entry(row.clone()).and_modify(|count| *count += 1).or_default();
@@ -93,9 +97,9 @@ impl Bulk {
         load: &mut Load<Done>,
         puts: &[BulkOperation],
     ) -> Vec<Result<Done>> {
-        // The partitions whose last row has failed. Their rows get no turns, for which each window would wait
-        // in vain.
         let grid = self.service.grid.clone();
+        // The partitions whose last row has failed. Their rows get no ranks, because the rows ranked after
+        // them would wait for them in vain.
         let mut down = HashSet::<PartitionId>::new();
         while let Some(mut batch) = load.next_batch(self.max_writes()) {
             if load.plan().needs_batch_times()
@@ -104,17 +108,22 @@ impl Bulk {
                 date_batch(&mut batch, now_us);
             }
 
+            // Rank the rows that share a window state, so that its partition sees them in the order of the
+            // batch.
             let is_ordered = batch.len() > 1 && load.plan().has_live_events();
-            let is_up = |attempt: &Attempt| !down.contains(&grid.partition_of(load.key(attempt)));
-            let windows = Vec::from_iter(batch.iter().map(|attempt| match is_ordered && is_up(attempt) {
-                true => self.map.window_keys(load.key(attempt), puts[attempt.row].verb.row()),
-                false => Vec::new(),
-            }));
+            let window_keys_of = |attempt: &Attempt| {
+                if is_ordered && !down.contains(&grid.partition_of(load.key(attempt))) {
+                    self.map.window_keys(load.key(attempt), puts[attempt.row].verb.row())
+                } else {
+                    Vec::new()
+                }
+            };
+            let windows: Vec<_> = batch.iter().map(window_keys_of).collect();
             let to_wire = |turn: Turn| {
                 Some(Turn { window: window_keys::to_wire(&grid, &self.map, turn.window)?, ..turn })
             };
             let chained = |(attempt, turns): (&Attempt, &Vec<Turn>)| {
-                let turns = Vec::from_iter(turns.iter().copied().filter_map(to_wire));
+                let turns: Vec<_> = turns.iter().copied().filter_map(to_wire).collect();
                 let verb = match puts[attempt.row].verb.clone() {
                     Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_turns(&turns)),
                     other => other,
@@ -123,8 +132,10 @@ impl Bulk {
             };
             let turns = assign_turns(fastrand::u64(..), &windows);
             let window: Vec<_> = batch.iter().zip(&turns).map(chained).collect();
+
             let results = self.execute(&window).await;
             load.check_order(&turns, &results);
+
             for (put, result) in window.iter().zip(&results) {
                 if result.as_ref().is_err_and(|error| {
                     !matches!(error.class, Class::Invalid | Class::Conflict | Class::Overloaded)
@@ -134,6 +145,7 @@ impl Bulk {
                     down.remove(&grid.partition_of(&put.key));
                 }
             }
+
             // `execute` retries, so the load does not, and asks for no backoff.
             load.answer(batch, results, 0);
         }
@@ -151,13 +163,14 @@ impl Bulk {
         self.service.grid.writes_within_deadline(&self.map).min(Self::WINDOW)
     }
 
-    /// Waits for the turn of a bulk write, if the node is congested.
+    /// Waits until the throttle admits the window, if it is a bulk write and the node is congested.
     async fn admit(&self, window: &[BulkOperation]) -> Option<Permit> {
         let Service { grid, throttle, .. } = &self.service;
         let writes = window.iter().filter(|op| !op.verb.is_read()).count();
         throttle.admit(grid, &self.map, self.caller.tenant(), writes).await
     }
 
+    /// Executes one window, with retries. Returns a result for each of its operations.
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
         let Service { grid, limits, window_turns, .. } = &self.service;
@@ -165,6 +178,7 @@ impl Bulk {
         let turn =
             if is_slow { window_turns.take(self.map.map.id, grid.score_threads()).await } else { None };
         let permit = self.admit(window).await;
+
         let answers = window
             .iter()
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
@@ -174,11 +188,15 @@ impl Bulk {
         // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);
         let mut failure = with_turn(turn, await_answers(&mut pipeline)).await;
+
+        // Repeat the updates that were refused for lack of memory, as long as their number falls.
         let mut tried = window.len();
         while let Some(refused) = reopen_overloaded(&mut pipeline.answers, window, tried) {
             tried = refused;
             failure = attempt(&mut pipeline, &self.map, window).await;
         }
+
+        // Retry the transient failures until the budget is used up.
         while let Some(error) = failure {
             let now_us = grid.mono_us();
             let retries =
@@ -191,6 +209,7 @@ impl Bulk {
                 self.retries = None;
             }
         }
+
         pipeline
             .answers()
             .drain(..)
@@ -199,22 +218,30 @@ impl Bulk {
     }
 }
 
-/// The copies of long rows may not fit into memory together. Clears the refusals of such updates, and returns
-/// their number, if there are any, and fewer than were `tried`.
+/// Clears the answers of the updates that were refused as overloaded, so that the next attempt repeats them:
+/// their copies of long rows may not have fitted into memory together. Returns their number. Does nothing and
+/// returns `None` if there are none, or no fewer than were `tried`.
 fn reopen_overloaded(
     answers: &mut [SingleAnswer<'_>],
     window: &[BulkOperation],
     tried: usize,
 ) -> Option<usize> {
-    let refused = Vec::from_iter(answers.iter_mut().zip(window).filter(|(answer, operation)| {
-        matches!(operation.verb, Verb::Patch(_) | Verb::Execute(_))
-            && matches!(&answer.result, Some(Err(Failure::Final(error))) if error.class == Class::Overloaded)
-    }));
-    let count = Some(refused.len()).filter(|count| (1..tried).contains(count))?;
-    refused.into_iter().for_each(|(answer, _)| answer.result = None);
+    let refused: Vec<_> = answers.iter_mut().zip(window).filter(|(answer, operation)| {
+matches!(operation.verb, Verb::Patch(_) | Verb::Execute(_))
+&& matches!(&answer.result, Some(Err(Failure::Final(error))) if error.class == Class::Overloaded)
+}).collect();
+    let count = refused.len();
+    if count == 0 || count >= tried {
+        return None;
+    }
+
+    for (answer, _) in refused {
+        answer.result = None;
+    }
     Some(count)
 }
 
+/// Whether the operations may run models, judging by the first of them.
 fn are_scored(operations: &[BulkOperation]) -> bool {
     operations.first().is_some_and(|first| !first.verb.is_read() && !matches!(first.verb, Verb::Remove(_)))
 }

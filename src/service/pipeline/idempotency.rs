@@ -1,8 +1,10 @@
-//! Idempotency keys (protocol rule 85): the headers of a request, and the request id that each of its writes
-//! gets from them.
+//! Idempotency keys: a client's name for a write, under which its retries get the first answer (protocol rule
+//! 85). This file parses the headers of a request, and derives a request id for each of its writes.
 //!
-//! Partitions deduplicate by session and number. A key alone is a session for each row, with one request. A
-//! numbered key is a session for all rows, whose client counts its writes and acknowledges their answers.
+//! Partitions deduplicate writes by request id, which is a session and a number, so keys are mapped to those.
+//! A key without numbers becomes a separate session for each row, with a single request. A numbered key
+//! becomes one session for all rows, whose client counts its writes and acknowledges their answers. A
+//! fingerprint of the write tells a retry from another request with the same key.
 
 use embergrid_base::row::{self, RowRef, Scalar};
 use embergrid_catalog::UserId;
@@ -21,7 +23,7 @@ const MAX_NUMBER: u64 = i64::MAX as u64;
 /// The idempotency key of a request, bound to its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IdempotencyKey {
-    /// Of the user's id and the key.
+    /// The digest of the user's id and the key.
     scope: Digest,
     user: KeyUser,
     numbers: Option<Numbers>,
@@ -84,6 +86,7 @@ impl IdempotencyKey {
             ))
             .hint("use a UUID, or the id of the event"));
         }
+
         let scope = Digest::of(&[&user.0.to_le_bytes(), key].concat());
         Ok(IdempotencyKey { scope, user: KeyUser(user.0 as u16), numbers: None })
     }
@@ -109,6 +112,7 @@ impl IdempotencyKey {
         if verb.is_read() {
             return None;
         }
+
         let completed = completed_key(map, key, verb);
         let key = completed.as_ref().unwrap_or(key);
         let row = [&map.map.id.0.to_le_bytes(), key.packed()].concat();
@@ -116,10 +120,12 @@ impl IdempotencyKey {
             Some(numbers) => (self.scope, numbers.first + index, numbers.acknowledged_below),
             None => (Digest::of(&[&self.scope.0[..], &occurrence(key).to_le_bytes(), &row].concat()), 1, 0),
         };
+
         let session =
             SessionId::of_key(scope.0.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)));
-        // It covers the whole scope, so two scopes with the same session refuse each other instead of sharing
-        // an answer.
+
+        // The fingerprint covers the whole scope, so two scopes with the same session refuse each other
+        // instead of sharing an answer.
         let fingerprint =
             Fingerprinter(Xxh3::new()).bytes(scope.0).bytes(row).verb(map, verb).finish(self.user);
         Some(KeyedWrite { id: RequestId { session, number }, acknowledged_below, fingerprint })
@@ -151,7 +157,8 @@ fn single<'a>(name: &str, mut values: impl Iterator<Item = &'a [u8]>) -> Result<
     }
 }
 
-/// The key of a put with the affinity in its row, which is part of the row's identity.
+/// The key of a put, completed with the affinity in its row, which is part of the row's identity. `None` if
+/// there is nothing to complete.
 fn completed_key(map: &MapView, key: &Key, verb: &Verb) -> Option<Key> {
     let (Verb::Put(put), Some(schema)) = (verb, map.map.schema()) else { return None };
     schema.affinity()?;

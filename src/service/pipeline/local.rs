@@ -67,8 +67,8 @@ struct Write {
     bytes: usize,
     map: Arc<MapView>,
     has_row: bool,
-    /// False if the client may not read. It may have been allowed to when it made the write that this one
-    /// repeats.
+    /// Whether the answer may have the old row. False if the client may not read: a retry gets the answer of
+    /// the first attempt, at which the client may still have been allowed to.
     wants_old: bool,
     /// Whether the answer is for a client that may not read.
     redact: bool,
@@ -129,6 +129,7 @@ impl LocalExecutor {
         let since_us = env.now_us;
         let id = operation.map;
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
+
         match env.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
             Ok(Checked::Read { map, key, only_version }) => {
                 self.reads.push_back(Read { tag, partition, map, key, only_version, since_us });
@@ -140,6 +141,7 @@ impl LocalExecutor {
                     Ok(copies) => copies,
                     Err(error) => return self.refuse(tag, (id, kind), error, answers),
                 };
+
                 let bytes = bytes + if returns_row(&request.op) { stored } else { 0 };
                 let has_row = matches!(request.op, Op::Update(_)) || request.op.is_read();
                 self.under_way.insert(Write {
@@ -183,22 +185,26 @@ impl LocalExecutor {
         old.ok().flatten().map_or(0, |record| record.value().len())
     }
 
-    /// Reserves what a short request makes of a long stored row: a new row, its entry for the backups, and
-    /// maybe an answer.
+    /// Reserves the memory that a short request takes because of a stored row of `stored` bytes: a new row,
+    /// its entry for the backups, and maybe an answer. Returns the reservation for the first two.
     fn reserve_copies(&self, op: &Op, stored: usize) -> Result<Option<Box<Reservation>>> {
         if stored <= SHORT_ROW_BYTES {
             return Ok(None);
         }
-        let reserve =
-            || self.grid.budget().reserve(MemoryOwner::Requests, self.tenant, 2 * stored).map(Box::new);
-        let copies = copies_row(op).then(reserve).transpose()?;
+
+        let copies = if copies_row(op) {
+            Some(Box::new(self.grid.budget().reserve(MemoryOwner::Requests, self.tenant, 2 * stored)?))
+        } else {
+            None
+        };
         if returns_row(op) {
             self.reserve_answer(stored)?;
         }
         Ok(copies)
     }
 
-    /// A refusal is transient even if the answers exceed the whole share, because a retry has fewer of them.
+    /// Reserves memory for a row in an answer. A refusal is transient even if the answers exceed the whole
+    /// share, because a retry has fewer of them.
     fn reserve_answer(&self, bytes: usize) -> Result<()> {
         let Some(memory) = &self.answer_memory else { return Ok(()) };
         memory.take(bytes).map_err(|error| Error { class: Class::Overloaded, ..error })
@@ -209,8 +215,10 @@ impl LocalExecutor {
         if self.reads.is_empty() {
             return;
         }
+
         self.grid.prefetch(self.reads.iter().map(|read| (read.partition, read.map, &read.key)));
         let now_us = self.grid.mono_us();
+
         while answers.bytes() < max_bytes {
             let Some(read) = self.reads.pop_front() else { break };
             let Some(map) = view.maps.get(&read.map) else {
@@ -224,6 +232,7 @@ impl LocalExecutor {
             {
                 found = Err(error);
             }
+
             self.tally.count(
                 label(map),
                 Kind::Get,
@@ -259,10 +268,13 @@ impl LocalExecutor {
         let polled = connection.poll_replies(cx, &mut received);
         let now_us = self.grid.mono_us();
         let newest = self.grid.newest_view();
+
         for Reply { tag: slot, answer: mut outcome } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
-            if let (Ok(outcome), false) = (&mut outcome, write.wants_old) {
+            if let Ok(outcome) = &mut outcome
+                && !write.wants_old
+            {
                 outcome.old = None;
             }
             self.tally.count(
@@ -271,11 +283,13 @@ impl LocalExecutor {
                 Outcome::of(&outcome),
                 now_us.saturating_sub(write.since_us),
             );
+
             let map = outcome.as_ref().map_or(&write.map, |outcome| write.map.for_reply(&newest, outcome));
             let outcome = if write.redact { map.redact(outcome) } else { outcome };
             let answer = Answer::Written { outcome, map, has_row: write.has_row };
             answers.push(write.tag, answer);
         }
+
         self.received = received;
         polled
     }

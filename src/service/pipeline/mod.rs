@@ -6,7 +6,7 @@
 //! their operations.
 //!
 //! Everything runs in the protocol's own task. A session that is not polled, because its client does not
-//! read, uses no more than its credit (protocol rule 12).
+//! read, uses no more than its credit, the limit on its operations and bytes in flight (protocol rule 12).
 
 mod abridged;
 mod answer;
@@ -125,6 +125,7 @@ impl<S: AnswerSink> Pipeline<S> {
     /// Drives all operations in flight. If there is no new answer, the next one wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.forwarder.send(self.acknowledged_below, self.forward_timeout);
+
         // Both are polled, so that either wakes the task.
         let local = self.local.poll_answers(cx, &mut self.answers);
         let forwarded = self.forwarder.poll_answers(cx, &mut self.answers);
@@ -185,6 +186,7 @@ impl<S: AnswerSink> Batch<'_, S> {
         } else {
             Ok(())
         };
+
         let Err(error) = allowed.and_then(|()| operation.bind()) else { return true };
         local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         false
@@ -227,6 +229,7 @@ impl<S: AnswerSink> Batch<'_, S> {
             answers,
             ..
         } = &mut *self.pipeline;
+
         if let Err(error) = view.check_not_restoring(operation.map) {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
@@ -240,6 +243,7 @@ impl<S: AnswerSink> Batch<'_, S> {
         {
             return local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);
         }
+
         let partition = grid.partition_of(&operation.key);
         // Any node can locate a row, also while its partition is down.
         let node = if matches!(operation.verb, Verb::Locate(_)) {

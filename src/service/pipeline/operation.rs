@@ -1,4 +1,7 @@
-//! Operations on one row: decoded, and checked against their map before anything is executed.
+//! Operations on one row, from their decoded form to the request that a partition executes.
+//!
+//! Every protocol produces an [`Operation`]. At the node that leads the row's partition, [`BatchEnv::check`]
+//! validates it against its map before anything is executed, and turns it into a read or a [`Request`].
 
 use std::sync::{Arc, Weak};
 
@@ -65,6 +68,7 @@ impl<'a> Operation<'a> {
         let tag = op.tag;
         let idempotency_key = op.idempotency_key.map(|key| (key, op.occurrence));
         let refused = |error| Ok(Decoded { tag, idempotency_key, operation: Err(error) });
+
         if let Some(Err(error)) = op.cluster.map(|opened_in| check_cluster(opened_in, cluster)) {
             return refused(error);
         }
@@ -73,6 +77,7 @@ impl<'a> Operation<'a> {
             Err(error) => return refused(error.into()),
         };
         let Some(verb) = op.verb else { return refused(no_verb(op.is_too_long)) };
+
         let number = op.number;
         let map = MapId(op.map);
         let deadline_ms = op.deadline_ms;
@@ -183,20 +188,25 @@ impl<'a> BatchEnv<'a> {
     ) -> Result<Checked<'a>> {
         let Operation { number, keyed, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
+
         // A features request uses only the affinity of its key.
         if !matches!(verb, Verb::Features(_)) {
             check_key(map, &key)?;
         }
         // The value of another entity has that entity's type, which the partition checks.
         let is_other_entity = matches!(&verb, Verb::Features(op) if op.entity.is_some());
-        if let Some(schema) = map.map.schema().filter(|_| !is_other_entity) {
+        if let Some(schema) = map.map.schema()
+            && !is_other_entity
+        {
             row::require_affinity(schema, &key)?;
         }
+
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let turns = match &verb {
             Verb::Put(put) if !put.turns.is_empty() => window_keys::turns_of(self.grid, map, &key, put)?,
             _ => Vec::new(),
         };
+
         let op = match verb {
             Verb::Locate(locate) => {
                 let to_wire = |window| window_keys::to_wire(self.grid, map, window);
@@ -227,6 +237,7 @@ impl<'a> BatchEnv<'a> {
             }
             Verb::Invoke(op) => invoke(self.grid, op)?,
         };
+
         let numbered = (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number });
         let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },
@@ -320,12 +331,17 @@ fn remove(op: v1::RemoveOp) -> Result<Op> {
 /// The partition looks the processor up, so that a retry gets its first answer even if the processor is gone.
 fn invoke(grid: &Grid, v1::InvokeOp { processor, argument, user }: v1::InvokeOp) -> Result<Op> {
     check_argument(&argument)?;
-    // Without users, no node has replaced the id that the client has sent.
-    let user = user.filter(|_| grid.catalog().has_users()).map(UserId);
+
+    // In a cluster without users, no node has replaced the id that the client has sent, so it is ignored.
+    let user = match user {
+        Some(id) if grid.catalog().has_users() => Some(UserId(id)),
+        _ => None,
+    };
     Ok(Op::Invoke(Arc::new(Invocation { processor, argument, user })))
 }
 
-/// A cache of one parsed update, so that an update of many keys is not parsed for each. It keeps none alive.
+/// A cache of one parsed update, so that an update of many keys is not parsed for each. Its reference is
+/// weak, so it keeps no update alive.
 #[derive(Default)]
 pub(super) struct LastUpdate(Option<(MapId, Timestamp, Weak<Update>)>);
 
@@ -333,13 +349,16 @@ impl LastUpdate {
     /// Parses an update against the map's schema.
     fn parse(&mut self, map: &MapView, text: &str, now: Timestamp) -> Result<Arc<Update>> {
         let schema = map.map.schema_to_update()?;
-        if let Some((id, at, last)) = &self.0
-            && (*id, *at) == (map.map.id, now)
-            && let Some(last) =
-                last.upgrade().filter(|last| last.schema() == schema.id() && last.text() == text)
+        if let Some((id, parsed_at, last)) = &self.0
+            && *id == map.map.id
+            && *parsed_at == now
+            && let Some(last) = last.upgrade()
+            && last.schema() == schema.id()
+            && last.text() == text
         {
             return Ok(last);
         }
+
         let update = Arc::new(map.map.parse_update(text, now)?);
         self.0 = Some((map.map.id, now, Arc::downgrade(&update)));
         Ok(update)

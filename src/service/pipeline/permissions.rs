@@ -1,4 +1,8 @@
 //! Checks a client's permissions on the rows of each map.
+//!
+//! The pipeline calls [`Permissions::restrict`] at the node that the client is connected to, before it
+//! executes or forwards an operation. An operation whose answer reveals something about the stored row, such
+//! as a conditional put, needs the grant to read as well as the one to write.
 
 use embergrid_catalog::Action;
 use embergrid_client::wire::v1::{PutMode, op::Verb};
@@ -59,6 +63,7 @@ impl Permissions {
             let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
             self.caller.check_indirect(operation.kind().name(), need.action(permissions, &map.map.name))?;
         }
+
         if let Some(call) = audit_name(&operation.verb)
             && let Some(map) = view.maps.get(&operation.map)
             && map.map.is_event_map()
@@ -68,6 +73,7 @@ impl Permissions {
         if matches!(&operation.verb, Verb::Put(put) if put.mode == PutMode::DryRun as i32) {
             self.check_lookups(grid, view, operation)?;
         }
+
         if let Verb::Invoke(invoke) = &mut operation.verb {
             invoke.user = self.caller.id().map(|id| id.0);
             operation.encoded = None;
@@ -79,8 +85,8 @@ impl Permissions {
         Ok(())
     }
 
-    /// Refuses a dry run unless the client may read every map that it looks up: it could list their rows by
-    /// key, without a trace.
+    /// Refuses a dry run unless the client may read every map that it looks up. Otherwise the client could
+    /// use dry runs to list the rows of those maps by key, without a trace.
     fn check_lookups(&self, grid: &Grid, view: &View, operation: &Operation<'_>) -> Result<()> {
         let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
         for lookup in map.map.enrichment.lookups() {
@@ -165,7 +171,8 @@ fn withhold(verb: &mut Verb) -> bool {
     match verb {
         Verb::Put(put) => {
             let is_changed = put.want_old || !put.redact;
-            (put.want_old, put.redact) = (false, true);
+            put.want_old = false;
+            put.redact = true;
             is_changed
         }
         Verb::Remove(remove) => std::mem::take(&mut remove.want_old),

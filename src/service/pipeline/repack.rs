@@ -1,4 +1,7 @@
-//! Puts whose map gains a column while their request is in progress.
+//! Handles puts whose map gains a column while their request is in progress.
+//!
+//! Such a row was packed under the schema with which the request began. It is packed again under the present
+//! schema, unless it cannot do without the new column.
 
 use embergrid_base::row::{RowRef, added_since, outdated_row, with_scores, written_under};
 use embergrid_client::wire::v1::{PutOp, op::Verb};
@@ -22,22 +25,26 @@ impl<S: AnswerSink> Batch<'_, S> {
     }
 }
 
+/// Packs the row of a put again, if the map in `view` has columns that the row lacks.
+///
 /// # Errors
 /// `outdated` if the row was so from the start, or a model or a rule would read a null in a new column.
 fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
-    if let Some(map) = view.maps.get(&opened.map.id)
-        && let Some((schema, first)) = map.map.schema().zip(opened.map.schema())
-        && let Some(older) = written_under(&put.value).filter(|id| *id < schema.id())
-        && added_since(schema, older).next().is_some()
-    {
-        RowRef::new(schema, &put.value)?;
-        let columns = schema.columns();
-        let inputs = &map.model_inputs;
-        let is_needed = |at: &usize| columns[*at].since() <= first.id() || inputs.contains(at);
-        if let Some(at) = added_since(schema, older).find(is_needed) {
-            return Err(outdated_row(&columns[at]));
-        }
-        put.value = with_scores(schema, &put.value, &[])?.into();
+    let Some(map) = view.maps.get(&opened.map.id) else { return Ok(()) };
+    let (Some(schema), Some(opened_schema)) = (map.map.schema(), opened.map.schema()) else { return Ok(()) };
+    let Some(row_schema) = written_under(&put.value) else { return Ok(()) };
+    if row_schema >= schema.id() || added_since(schema, row_schema).next().is_none() {
+        return Ok(());
     }
+
+    RowRef::new(schema, &put.value)?;
+    let columns = schema.columns();
+    let is_needed =
+        |index: &usize| columns[*index].since() <= opened_schema.id() || map.model_inputs.contains(index);
+    if let Some(index) = added_since(schema, row_schema).find(is_needed) {
+        return Err(outdated_row(&columns[index]));
+    }
+
+    put.value = with_scores(schema, &put.value, &[])?.into();
     Ok(())
 }

@@ -1,4 +1,9 @@
-//! Single operations from unary calls and HTTP. Each gets its own pipeline, and is retried when that is safe.
+//! Executes single operations from unary calls and HTTP. Each gets its own pipeline, and is retried when that
+//! is safe.
+//!
+//! These operations have no session, whose request numbers would deduplicate retries. So [`SingleAnswer`]
+//! classifies each failure by the operation's [`Safety`]: a read or a write with an idempotency key can
+//! always be repeated, any other write only if it certainly had no effect.
 
 use std::{future::poll_fn, time::Duration};
 
@@ -103,10 +108,12 @@ async fn execute(
     let start_us = grid.mono_us();
     let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
     let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
+
     let keyed = idempotency_key.and_then(|of| of.identify(map, key, &verb, 0, |_| 0));
     let answer = SingleAnswer::new(map, key, &verb, keyed.is_some());
     let safety = answer.safety;
     let mut pipeline = Pipeline::open(grid.clone(), limits, SessionId::default(), caller, answer);
+
     loop {
         let left = budget.left(grid.mono_us());
         let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
@@ -124,6 +131,7 @@ async fn execute(
             has_final_key: false,
             encoded: None,
         };
+
         let error = match attempt(&mut pipeline, operation, map).await {
             Ok(done) => return Ok(done),
             Err(Failure::Transient(error)) => error,
@@ -134,6 +142,7 @@ async fn execute(
             }
             Err(Failure::Final(error)) => return Err(safety.advise(error)),
         };
+
         let pause = budget.next_pause(error, grid.mono_us(), fastrand::u64(..));
         tokio::time::sleep(pause.map_err(|error| safety.advise(error))?).await;
         pipeline.refresh();
@@ -179,14 +188,17 @@ pub(super) async fn await_some_answers<S: AnswerSink>(pipeline: &mut Pipeline<S>
 /// Whether an operation can be repeated if its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Safety {
+    /// A read, which changes nothing.
     Read,
+    /// A write with an idempotency key, whose repetition gets the first answer.
     Keyed,
+    /// Any other write, which might take effect twice.
     Unsafe,
 }
 
 impl Safety {
-    /// Replaces the hint of a keyed write that may have taken effect: an earlier attempt may have, whatever
-    /// the last one says.
+    /// Replaces the hint of a keyed write that has failed as unavailable or late. An earlier attempt may have
+    /// taken effect, whatever the last error says.
     pub(super) fn advise(self, error: Error) -> Error {
         match (self, error.class) {
             (Safety::Keyed, Class::Unavailable | Class::Deadline) => {
@@ -299,7 +311,10 @@ impl<'a> SingleAnswer<'a> {
 }
 
 pub(super) fn unknown_outcome(class: Class, error: Error) -> Error {
-    Error { class, ..error }.hint("it is unknown whether the write took effect: read the row; with an idempotency key it could be repeated")
+    Error { class, ..error }.hint(
+        "it is unknown whether the write took effect: read the row; with an idempotency key it could be \
+         repeated",
+    )
 }
 
 pub(super) fn unexpected() -> Error {

@@ -1,5 +1,8 @@
-//! Turns for the batches of maps with slow models. Windows that began together would miss their deadlines in
-//! the queue.
+//! Limits how many windows of bulk writes are in flight for a map with a slow model.
+//!
+//! A window is the part of a bulk request that is submitted at once, and the deadlines of its writes run from
+//! then. If many requests began their windows together, those would miss their deadlines in the queue of the
+//! scoring threads. So a window first takes a permit, of which a map has one for each thread.
 
 use std::{
     collections::HashMap,
@@ -15,7 +18,8 @@ use tokio::{
     time::timeout,
 };
 
-/// The longest turn. A window that waits for a silent node must not hold up those for other partitions.
+/// The longest time for which a window holds its permit. A window that waits for a silent node must not hold
+/// up those for other partitions.
 const MAX_TURN: Duration = Duration::from_secs(1);
 
 /// A FIFO queue for each map that has windows in flight. Clones share them.
@@ -39,7 +43,7 @@ impl WindowTurns {
     }
 }
 
-/// Runs a window, and ends its turn when it is done or has taken too long.
+/// Runs a window, and releases its permit when it is done or has taken too long.
 pub(super) async fn with_turn<T>(turn: Option<OwnedSemaphorePermit>, window: impl Future<Output = T>) -> T {
     let mut window = pin!(window);
     if turn.is_some()
@@ -47,6 +51,7 @@ pub(super) async fn with_turn<T>(turn: Option<OwnedSemaphorePermit>, window: imp
     {
         return output;
     }
+
     drop(turn);
     window.await
 }

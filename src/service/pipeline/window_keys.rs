@@ -1,5 +1,9 @@
 //! Window keys on the wire (protocol rule 93).
 //!
+//! A window key names the state of one entity's rolling features: it has a section of the map and a hash of
+//! the entity. A client gets the keys of its rows, and gives the rows that share one a rank, so that they are
+//! counted in order.
+//!
 //! The hash of an entity would let a client without `read` test guesses at a withheld expression. So in a
 //! section with an expression, a message authentication code (MAC) replaces it. Equal entities keep equal
 //! keys, by which a client ranks its rows.
@@ -16,18 +20,20 @@ pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<W
     if !has_expression(map, window.section)? {
         return Some(window);
     }
+
     let mut mac = blake3::Hasher::new_keyed(&grid.catalog().derive_key("embergrid 2026 window keys").ok()?);
     // The section's id keeps a client from computing the MACs of its guesses in a map of its own.
     mac.update(&map.map.id.section(window.section).0.to_le_bytes()).update(&window.entity.to_le_bytes());
     Some(WindowKey { entity: u64::from_le_bytes(*mac.finalize().as_bytes().first_chunk()?), ..window })
 }
 
-/// The turns of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
-/// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a turn
+/// The ranks of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
+/// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a rank
 /// that is not the row's.
 pub(super) fn turns_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<Turn>> {
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
+
     let windows = LazyCell::new(|| map.window_keys(key, &put.value));
     let from_wire = |turn: Turn| {
         if !has_expression(map, turn.window.section)? {

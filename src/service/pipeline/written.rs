@@ -1,5 +1,6 @@
-//! Encodes the reply to a write straight from its record. The generated messages would take an allocation for
-//! each score and each text, and a pass for the length of each level.
+//! Encodes the protobuf reply to a write by hand, straight from its record. This is on the path of every
+//! write, and the generated messages would take an allocation for each score and each text, and a pass for
+//! the length of each level.
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_client::wire::{TAG, short_key, v1};
@@ -54,10 +55,11 @@ impl ReplyEncoder {
     ) {
         /// An idle session does not keep the buffer of a long row.
         const MAX_KEPT_BYTES: usize = 4 << 10;
+
         self.number(TAG as u8, tag.into());
         self.nested(field::REPLY_WRITTEN, |this| {
             this.number(field::WRITTEN_VERSION, outcome.version.map_or(0, |version| version.0));
-            if let Some((record, schema)) = outcome.record.as_ref().zip(map.map.schema())
+            if let (Some(record), Some(schema)) = (&outcome.record, map.map.schema())
                 && let Ok(row) = RowRef::trusted(schema, record.value())
             {
                 this.scores(map, record, row);
@@ -68,6 +70,7 @@ impl ReplyEncoder {
             }
             this.rare_fields(map, outcome, with_row);
         });
+
         send(&self.out);
         self.out.clear();
         self.out.shrink_to(MAX_KEPT_BYTES);
@@ -139,6 +142,7 @@ impl ReplyEncoder {
             old_omitted,
             ref value,
         } = *outcome;
+
         let missed = map.missed_read(outcome);
         let record = record.as_ref();
         let has_flags = !applied || too_late || overwrote || unordered || old_omitted || missed;
@@ -148,7 +152,10 @@ impl ReplyEncoder {
             let rare = v1::Written {
                 skipped: !applied,
                 old: old.as_ref().map(|old| Box::new(stored(map, old))),
-                row: record.filter(|_| with_row).map(|record| Box::new(stored(map, record))),
+                row: match record {
+                    Some(record) if with_row => Some(Box::new(stored(map, record))),
+                    _ => None,
+                },
                 unscored: record.map(|record| unscored(map, record)).unwrap_or_default(),
                 too_late,
                 overwrote,
@@ -167,12 +174,15 @@ impl ReplyEncoder {
         }
     }
 
+    /// Writes a varint field. Each byte is held back for one round, so that the usual case, a key and a
+    /// number below 128, is a single write.
     #[inline(always)]
     fn number(&mut self, field: u8, mut number: u64) {
         let mut byte = short_key(field, WireType::Varint);
         while number >= 0x80 {
             self.out.push(byte);
-            (byte, number) = (number as u8 | 0x80, number >> 7);
+            byte = number as u8 | 0x80;
+            number >>= 7;
         }
         self.out.extend_from_slice(&[byte, number as u8]);
     }

@@ -1,4 +1,7 @@
-//! Lists and cancels the running queries of all nodes.
+//! The admin calls that list and cancel running queries.
+//!
+//! A query is registered only at the node that its client has asked, so both calls go to all nodes. A user
+//! without the grant `operate` reaches only their own queries.
 
 use std::cmp::Reverse;
 
@@ -34,7 +37,10 @@ enum Reach {
 
 impl Reach {
     fn of(caller: &Caller) -> Self {
-        caller.id().filter(|_| !caller.may(Action::Operate)).map_or(Reach::All, Reach::Own)
+        match caller.id() {
+            Some(id) if !caller.may(Action::Operate) => Reach::Own(id),
+            _ => Reach::All,
+        }
     }
 
     fn includes(self, query: &Running) -> bool {
@@ -67,6 +73,7 @@ impl List {
         let total = queries.len() as u64;
         queries.sort_by_cached_key(|query| Reverse(query.age()));
         queries.truncate(MAX_LISTED);
+
         let text_bytes = queries.iter().map(|query| query.subject.text.len()).sum();
         offload(text_bytes, move || {
             Ok(Listed { oldest: queries.iter().map(|query| query.describe()).collect(), total })
@@ -91,11 +98,13 @@ impl Call for Cancel {
 
 impl Cancel {
     async fn answer(self, open: OpenQueries) -> Result<Option<RunningQuery>> {
-        let found = open.get(self.id).filter(|query| self.reach.includes(query));
-        Ok(found.map(|query| {
+        if let Some(query) = open.get(self.id)
+            && self.reach.includes(&query)
+        {
             query.cancel(self.by);
-            query.describe()
-        }))
+            return Ok(Some(query.describe()));
+        }
+        Ok(None)
     }
 }
 
@@ -104,6 +113,7 @@ impl Handle<ListQueries> for Service {
         let list = List(Reach::of(&cx.caller));
         let (parts, mut warnings) =
             self.grid.gather(&list, REPORT_TIMEOUT, list.answer(self.scans.open.clone())).await;
+
         let mut queries = Vec::new();
         for (node, Listed { oldest, total }) in parts {
             if total > MAX_LISTED as u64 {
@@ -115,6 +125,7 @@ impl Handle<ListQueries> for Service {
             }
             queries.extend(oldest.into_iter().map(|query| RunningQuery { node: node.name.clone(), ..query }));
         }
+
         queries.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
         Ok(QueryList { queries, warnings })
     }
@@ -126,6 +137,7 @@ impl Handle<CancelQuery> for Service {
         let cancel = Cancel { id: query.parse()?, reach: Reach::of(&cx.caller), by };
         let here = cancel.clone().answer(self.scans.open.clone());
         let (parts, warnings) = self.grid.gather(&cancel, REPORT_TIMEOUT, here).await;
+
         let cancelled =
             parts.into_iter().find_map(|(node, query)| Some(RunningQuery { node: node.name, ..query? }));
         let cancelled = cancelled.ok_or_else(|| not_running(cancel.id, &warnings))?;
@@ -146,7 +158,7 @@ fn not_running(id: QueryId, warnings: &[String]) -> Error {
     }
 }
 
-/// Answers other nodes from now on.
+/// Registers the handlers for the requests of other nodes.
 pub(super) fn serve(net: &Net, open: &OpenQueries) {
     let for_lists = open.clone();
     let for_cancels = open.clone();

@@ -1,4 +1,7 @@
-//! The scan that counts rows.
+//! Counts the rows of a map that satisfy a condition, or that lack a score.
+//!
+//! This is a distributed scan whose pages are just numbers: the primaries count their own rows, and the node
+//! that was asked adds the counts up.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,6 +40,7 @@ impl Service {
     /// The number of rows of a map that have no score of one of its bindings; 0 if that has no model.
     pub async fn count_unscored(&self, caller: &Caller, map: &Map, binding: &str) -> Result<u64> {
         caller.check("Grid/Size", Action::Read(&map.name))?;
+
         let found = self.grid.catalog().bindings_of(map.id).find(|one| one.name == binding).cloned();
         let missing =
             || Error::not_found(format!("the map `{}` has no binding `{}`", map.name, shown_name(binding)));
@@ -56,6 +60,7 @@ impl Service {
             without_score: None,
         };
         let compiled = CompiledScan::<Count>::compile(self.node(), map, spec)?;
+
         let scanning = async { DistributedScan::new(self, caller, compiled)?.sum(|| Ok(())).await };
         match tokio::time::timeout(TRIAL_TIME, scanning).await {
             Ok(Err(error)) if error.class == Class::Invalid => Err(error.within("no row was updated")),
@@ -79,6 +84,7 @@ impl Service {
         if condition.is_some() {
             caller.note_scan("Grid/Size", &map.name, || detail::rows(condition));
         }
+
         // The token may be revoked meanwhile.
         let check_grant = || caller.check("Grid/Size", Action::Read(&map.name));
         within_time_limit(self.limits, DistributedScan::new(self, caller, compiled)?.sum(check_grant)).await
@@ -142,7 +148,9 @@ impl Scanner for Count {
 
     fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {
         let has_score = |binding| record.lineage().any(|from| from.binding == binding && !from.is_refused());
-        *rows += u64::from(self.filter.matches(record, steps)? && !self.without_score.is_some_and(has_score));
+        if self.filter.matches(record, steps)? && !self.without_score.is_some_and(has_score) {
+            *rows += 1;
+        }
         Ok(PageSize::default())
     }
 }

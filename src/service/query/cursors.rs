@@ -1,4 +1,7 @@
 //! A cache of the cursors of partly read partitions, so that the next page need not sort the partition again.
+//!
+//! A cursor holds the rows of a partition that a scan has yet to read. It may be evicted at any time, since a
+//! request for a page also carries the last key that was read.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -8,14 +11,15 @@ use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
 
 const MAX_CURSORS: usize = 1_024;
-/// So many stay whatever their size: without its cursor, a scan sorts the partition again for each page.
+/// This many cursors stay whatever their size: without its cursor, a scan sorts the partition again for each
+/// page.
 const MIN_CURSORS: usize = 8;
-/// Short, because a cursor keeps rows alive that have been replaced.
+/// The lifetime of an unused cursor. It is short, because a cursor keeps rows alive that have been replaced.
 const KEEP_FOR: Duration = Duration::from_secs(2);
 /// The most rows of a cursor that is dropped on the caller's thread.
 const INLINE_ROWS: usize = 1_000;
 
-/// Random, so that it means nothing to another node, or after a restart.
+/// The id of a cursor. It is random, so that it means nothing to another node, or after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CursorId(u64);
 
@@ -28,6 +32,7 @@ impl Cursors {
     pub(super) fn keep(&self, cursor: ScanCursor, max_bytes: usize) -> CursorId {
         let id = CursorId(fastrand::u64(..));
         let cursors = self.clone();
+
         let evicted: Vec<_> = {
             let mut kept = self.0.lock();
             let mut bytes = 0;
@@ -40,7 +45,10 @@ impl Cursors {
             let excess = kept.len().saturating_sub(fitting);
             kept.drain(..excess).collect()
         };
-        evicted.into_iter().for_each(|(_, cursor)| discard(cursor));
+        for (_, cursor) in evicted {
+            discard(cursor);
+        }
+
         tokio::spawn(async move {
             sleep(KEEP_FOR).await;
             if let Some(expired) = cursors.take(id) {

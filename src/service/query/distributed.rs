@@ -1,5 +1,6 @@
 //! Distributed scan: reads the partitions of a query at all their nodes at once, one page or a few at a time
-//! at each.
+//! at each. It runs at the node that the client has asked. The [`Scanner`] decides what a page holds; this
+//! file schedules the requests, retries them, and accounts for the query's memory.
 //!
 //! The position in a partition advances only with a page that has arrived, and is valid at every replica. So
 //! after any failure the scan continues at the partition's present primary, and no row is repeated or omitted
@@ -48,9 +49,9 @@ pub(super) struct DistributedScan<S: Scanner> {
     open: OpenQuery,
     /// The memory of the query. It shrinks only while the query waits for more.
     memory: Reservation,
-    /// The part of it for the plan and the pages.
+    /// The part of `memory` for the plan and the pages.
     scan_bytes: usize,
-    /// The part of that for the parameters in the requests to other nodes.
+    /// The part of `scan_bytes` for the parameters in the requests to other nodes.
     request_bytes: usize,
     /// Whether rows have left for the client, which then cannot simply retry.
     is_streaming: bool,
@@ -85,6 +86,7 @@ impl<S: Scanner> DistributedScan<S> {
             text: S::text(&scan.spec).to_owned(),
             partitions: partitions.len() as u32,
         };
+
         let mut fan_out = FanOut::new(partitions, RETRY_FOR);
         let mut scan = DistributedScan {
             memory: grid.budget().reservation(MemoryOwner::Queries, caller.tenant()),
@@ -119,7 +121,7 @@ impl<S: Scanner> DistributedScan<S> {
         self.memory.grow_to(self.scan_bytes + bytes).map_err(|error| error.within("groups and sorting"))
     }
 
-    /// What it scans for.
+    /// The compiled scan that is being run.
     pub(super) fn compiled(&self) -> &CompiledScan<S> {
         &self.scan
     }
@@ -157,24 +159,30 @@ impl<S: Scanner> DistributedScan<S> {
         if rows_wanted == 0 {
             return Ok(None);
         }
+
         loop {
             // Reads without a task do not yield by themselves.
             tokio::task::coop::consume_budget().await;
+
             if !self.scan.is_current(&self.grid) {
                 let node = LocalNode { grid: &self.grid, scans: &self.scans };
                 self.scan = Arc::new(
                     CompiledScan::compile_offloaded(node, self.scan.map, self.scan.spec.clone()).await?,
                 );
             }
+
             let done = self.start_reads(rows_wanted)?;
             let due_us = self.fan_out.next_due_us();
             let read = tokio::select! {
                 biased;
                 Some(read) = ready(done) => read,
-                Some(read) = self.reads.join_next() => read.map_err(|error| task_error("failed to read a page", &error))?,
+                Some(read) = self.reads.join_next() => {
+                    read.map_err(|error| task_error("failed to read a page", &error))?
+                }
                 () = self.grid.sleep_until(due_us.unwrap_or_default()), if due_us.is_some() => continue,
                 else => return Ok(None),
             };
+
             // A long row makes a page longer than was asked for. The next pages are expected to be like this
             // one.
             let bytes = read.answer.as_ref().map_or(0, |(page, _)| S::bytes(page));
@@ -185,8 +193,11 @@ impl<S: Scanner> DistributedScan<S> {
                 }
                 reserved => reserved?,
             }
+
             if let Some(page) = self.advance(read)? {
-                self.is_streaming |= bytes > 0 && !self.scan.scanner.is_blocking();
+                if bytes > 0 && !self.scan.scanner.is_blocking() {
+                    self.is_streaming = true;
+                }
                 return Ok(Some(page));
             }
         }
@@ -199,9 +210,11 @@ impl<S: Scanner> DistributedScan<S> {
         while let Some(read) = self.reads.join_next().await {
             self.discard(read.map_err(|error| task_error("failed to read a page", &error))?);
         }
+
         // Waiting queries would otherwise hold the memory that each other needs.
         self.memory.clear();
         self.fan_out.reset_retries();
+
         let until_us = self.grid.mono_us() + MAX_MEMORY_WAIT.as_micros() as u64;
         loop {
             match self.memory.grow_to(self.scan_bytes) {
@@ -213,18 +226,20 @@ impl<S: Scanner> DistributedScan<S> {
         }
     }
 
+    /// Drops the page of a read, and queues its partitions again at their old positions.
     fn discard(&mut self, Read { node, partitions, .. }: Read<S::Page>) {
         self.busy.entry(node).and_modify(|reads| *reads -= 1);
         self.queued.entry(node).or_default().extend(partitions);
     }
 
     /// Divides the waiting partitions of each node among the reads that may still start there. Returns a read
-    /// that is done at once: a lookup at this node needs no task.
+    /// that is done at once: a point read at this node needs no task.
     fn start_reads(&mut self, rows: u64) -> Result<Option<Read<S::Page>>> {
         for (node, partitions) in self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())? {
             // Retries come first, as their time is limited.
             self.queued.entry(node).or_default().splice(..0, partitions);
         }
+
         let max_reads = self.max_reads();
         let mut starting = Vec::new();
         for (node, partitions) in self.queued.extract_if(.., |node, _| self.busy.get(node) < Some(&max_reads))
@@ -233,10 +248,12 @@ impl<S: Scanner> DistributedScan<S> {
             starting
                 .extend(partitions.chunks(partitions.len().div_ceil(free)).map(|part| (node, part.to_vec())));
         }
+
         let pages = (self.reads.len() + starting.len()).max(1);
         let is_blocking = self.scan.scanner.is_blocking();
         let bytes =
             if is_blocking { self.open.blocking_page_bytes(pages) } else { self.page_bytes() / pages };
+
         // This node comes last, so that the others work meanwhile.
         starting.sort_by_key(|(node, _)| *node == self.grid.me());
         for (node, partitions) in starting {
@@ -254,8 +271,8 @@ impl<S: Scanner> DistributedScan<S> {
         Ok(None)
     }
 
-    /// The most reads at one node. Rows that stream wait for their client, and a lookup is short, so they
-    /// gain nothing from several.
+    /// The most concurrent reads at one node. Rows that stream wait for their client, and a point read is
+    /// short, so they gain nothing from several.
     fn max_reads(&self) -> usize {
         match (self.scan.access.is_keyed(), self.scan.scanner.is_blocking()) {
             (false, true) => self.open.parallel_reads().min(self.grid.parallelism()),
@@ -274,6 +291,7 @@ impl<S: Scanner> DistributedScan<S> {
             from: self.positions.get(partition).cloned(),
         };
         let splits: Vec<Split> = partitions.iter().map(split).collect();
+
         let grid = self.grid.clone();
         let scans = self.scans.clone();
         let scan = self.scan.clone();
@@ -294,13 +312,16 @@ impl<S: Scanner> DistributedScan<S> {
         let (page, Progress { finished, next }) = match answer {
             Ok(answer) => answer,
             Err(error) => {
-                partitions.into_iter().try_for_each(|partition| self.retry(partition, error.clone()))?;
+                for partition in partitions {
+                    self.retry(partition, error.clone())?;
+                }
                 return Ok(None);
             }
         };
         if finished > 0 || matches!(next, Some(Stop::Full(_))) {
             self.fan_out.reset_retries();
         }
+
         let unfinished = match (partitions.get(finished..), next) {
             // A failure counts only on a page without progress, after which the client cannot pause.
             (Some(rest), None | Some(Stop::Failed(_))) if finished > 0 => rest,
@@ -309,10 +330,12 @@ impl<S: Scanner> DistributedScan<S> {
                 rest
             }
             (Some([partition, rest @ ..]), Some(Stop::Failed(error))) => {
-                self.retry(*partition, error).map(|()| rest)?
+                self.retry(*partition, error)?;
+                rest
             }
             _ => return Err(Error::internal(format!("a page from node {node} is malformed"))),
         };
+
         self.open.running.note_finished(finished);
         if !unfinished.is_empty() {
             self.queued.entry(node).or_default().extend(unfinished);

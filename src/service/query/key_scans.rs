@@ -1,4 +1,5 @@
-//! Admission control for the scans that HTTP updates need for keys without their affinity.
+//! Admission control for the scans that HTTP updates need for keys without their affinity. The affinity
+//! decides a key's partition, so only a scan finds the row of such a key.
 //!
 //! A query is explicit, and its client's reading limits its speed. A key scan is triggered by a write of any
 //! size and has no such backpressure, so the number of concurrent key scans is limited.

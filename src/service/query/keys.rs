@@ -1,4 +1,5 @@
-//! Finds the rows of keys that lack their affinity.
+//! Finds the rows of keys that lack their affinity, the part of a key that decides its partition. Such a row
+//! may be in any partition, so one scan over all keys of the map serves all keys of a request.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,11 +29,14 @@ impl Service {
         lookup: &mut KeyLookup,
     ) -> Result<()> {
         let _permit = self.key_scans.admit(MAX_WAIT).await?;
+
         let query =
             Query { map: map.clone(), condition: String::new(), limit: u64::MAX, form: RowForm::Keys };
         let mut scan = self.scan(caller, query)?;
         while let Some(page) = scan.next().await? {
-            page.rows.into_iter().try_for_each(|row| lookup.offer(rows::key(row.key)?))?;
+            for row in page.rows {
+                lookup.offer(rows::key(row.key)?)?;
+            }
         }
         Ok(())
     }

@@ -1,4 +1,8 @@
 //! Merges the pages of a `SELECT`, and hands its rows to the client.
+//!
+//! This runs at the node that was asked. It feeds the pages of a [`DistributedScan`] to a [`Merger`]. Plain
+//! rows pass through as they arrive; groups and sorted rows are collected, and drained once the scan has
+//! ended.
 
 use std::time::Duration;
 
@@ -35,9 +39,9 @@ const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// Runs a scan until its first rows are known. Returns those, and the others.
 ///
-/// A lookup runs in the caller's future, and is usually complete then. Any other scan, and the rest of a long
-/// lookup, gets a task that works at most two batches ahead of the stream, and ends when the stream is
-/// dropped.
+/// A point read runs in the caller's future, and is usually complete then. Any other scan, and the rest of a
+/// long point read, gets a task that works at most two batches ahead of the stream, and ends when the stream
+/// is dropped.
 pub(super) async fn start(
     service: &Service,
     caller: &Caller,
@@ -47,6 +51,7 @@ pub(super) async fn start(
     let is_lookup = scan.access.is_lookup(&map.map);
     let mut merge = Merge::new(service, caller, scan)?;
     let mut first = BytesMut::new();
+
     if is_lookup {
         let is_complete = tokio::select! {
             biased;
@@ -57,6 +62,7 @@ pub(super) async fn start(
             return Ok((first.freeze(), empty().boxed()));
         }
     }
+
     let batches = task::spawn(service.limits, caller.clone(), |client| async move {
         let outcome = client.serve(merge.scan.running(), merge.run(&client.pages)).await;
         merge.free().await.and(outcome)
@@ -101,6 +107,7 @@ impl Merge {
                 send(client, batch).await;
                 continue;
             }
+
             timeout(MAX_STALL, send(client, batch)).await.map_err(|_| {
                 Error::deadline(format!("the client has read no rows of the result for {MAX_STALL:?}"))
                     .hint("groups and sorted rows hold memory of the node: read them without long pauses")
@@ -118,9 +125,11 @@ impl Merge {
                 None => self.is_scanned = true,
             }
         }
+
         if self.merger()?.is_empty() {
             return Ok(None);
         }
+
         let work = self.merger()?.bytes();
         let max_bytes = self.scan.page_bytes();
         self.scan.set_working(true);
@@ -133,6 +142,7 @@ impl Merge {
         if let Some(limit) = &mut self.limit {
             limit.admit(self.scan.compiled(), work).await?;
         }
+
         // Rows that only pass through take no work.
         let bytes = if partial.rows() > 0 { 0 } else { partial.bytes() };
         self.step(bytes, move |merger| merger.merge(partial)).await

@@ -73,12 +73,13 @@ pub(crate) struct Scans {
     statements: StatementCache,
 }
 
-/// The size to aim at for all pages of a node, and for all its cursors. Both fit on a full node.
+/// The bytes to aim at for all pages of a node, and again for all its cursors. Both together fit even when
+/// the node's memory is full.
 fn allowance(grid: &Grid) -> usize {
     grid.budget().floor(MemoryOwner::Queries) / 4
 }
 
-/// Reads pages and lookups for other nodes, and lists and cancels queries for them, from now on.
+/// Registers the handlers by which other nodes read pages and lookups, and list and cancel queries.
 pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
     control::serve(net, &scans.open);
     gather::serve::<ReadColumns>(grid, net);
@@ -120,6 +121,7 @@ impl Service {
     ) -> Result<BoxStream<'static, Result<v1::QueryReply>>> {
         caller.check("remove_where", Action::Write(&query.map.map.name))?;
         let rows = self.stream_rows(caller, "remove_where", query)?;
+
         // A crash must not keep the removals and lose their record.
         caller.flush_audit().await;
         Ok(rows)
@@ -133,6 +135,7 @@ impl Service {
     ) -> Result<BoxStream<'static, Result<v1::QueryReply>>> {
         let mut scan = self.scan(caller, query.clone())?;
         caller.note_scan(call, &query.map.map.name, || detail::rows(Some(&query.condition)));
+
         let pages = task::spawn(self.limits, caller.clone(), |client| async move {
             client
                 .serve(scan.pages.running(), async {

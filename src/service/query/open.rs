@@ -1,4 +1,7 @@
-//! The registry of open queries, and the size of pages, which falls as more are open.
+//! The registry of the queries that are open at a node.
+//!
+//! Operators list and cancel queries through it. It also divides a fixed amount of memory among them: the
+//! more queries are open, the smaller are their pages, and the fewer each reads at a time.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,8 +31,8 @@ const MAX_PARALLEL_READS: usize = 4;
 pub(super) struct OpenQueries(Arc<Mutex<BTreeMap<QueryId, Arc<Running>>>>);
 
 impl OpenQueries {
-    /// Registers a new query. The pages of all take about `max_bytes` at most. It is logged if it works for
-    /// `slow_ms`.
+    /// Registers a new query. The pages of all queries together take about `max_bytes` at most. The query is
+    /// logged as slow if it works for `slow_ms` or longer.
     pub(super) fn begin(&self, subject: Subject, max_bytes: usize, slow_ms: u32) -> OpenQuery {
         let running = Arc::new(Running::new(subject));
         self.0.lock().insert(running.id, running.clone());
@@ -63,7 +66,8 @@ impl OpenQuery {
         self.share().clamp(MIN_PAGE_BYTES, MAX_PAGE_BYTES)
     }
 
-    /// The same for each of so many pages of groups or sorted rows.
+    /// The approximate size of a page of groups or sorted rows, in bytes, if `pages` of them are read at
+    /// once.
     pub(super) fn blocking_page_bytes(&self, pages: usize) -> usize {
         (self.share() / pages).clamp(MIN_PAGE_BYTES, MAX_BLOCKING_PAGE_BYTES)
     }

@@ -1,5 +1,8 @@
-//! Reads pages from the partitions that this node leads, for local and remote queries. A scan runs on a
-//! blocking thread.
+//! Reads pages from the partitions that this node leads, for local and remote queries.
+//!
+//! A request lists *splits*: partitions, each with the position from which to go on. Their rows are offered
+//! to the query's [`Scanner`] until the page is full, and the answer says how far the page got. A point read
+//! begins on the caller's thread; a scan runs on a blocking thread, in time slices.
 
 use std::{
     mem,
@@ -26,12 +29,12 @@ use super::{
 };
 use crate::flow_control::offload::{offload_with, permit_per_core};
 
-/// The most turns for one page. Only between pages does a query make way for others, or notice that its
+/// The most time slices for one page. Only between pages does a query make way for others, or notice that its
 /// client has gone.
 const PAGE_TURNS: usize = 10;
 /// The cost of opening a cursor, in steps: once, and for each row.
 const OPEN_STEPS: u64 = 100;
-/// The steps that a lookup takes on the caller's thread. Some hundred rows are not worth a thread switch.
+/// The steps that a point read takes on the caller's thread. Some hundred rows are not worth a thread switch.
 pub(super) const INLINE_STEPS: u64 = 250_000;
 
 /// Scans have their own permits, so that the decoding of long messages does not wait for them.
@@ -121,9 +124,19 @@ pub(super) async fn read<S: Scanner>(
     splits: Vec<Split>,
 ) -> Result<(S::Page, Progress)> {
     let starts_inline = scan.access.is_keyed();
-    let (page, size) = Default::default();
-    let mut reader =
-        PageReader { grid, scans, scan, limit, splits, page, size, finished: 0, open: None, failure: None };
+    let mut reader = PageReader {
+        grid,
+        scans,
+        scan,
+        limit,
+        splits,
+        page: S::Page::default(),
+        size: PageSize::default(),
+        finished: 0,
+        open: None,
+        failure: None,
+    };
+
     if starts_inline {
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
@@ -131,14 +144,15 @@ pub(super) async fn read<S: Scanner>(
         reader = in_turns(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
             .await?;
     }
+
     let grid = reader.grid.clone();
     let scan = reader.scan.clone();
     let Finished { page, truncated_after } = scan.scanner.finish(&grid, mem::take(&mut reader.page)).await?;
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// Runs up to [`PAGE_TURNS`] turns of `work` on a blocking thread. `work` gets the steps of a turn, and
-/// returns whether it is done.
+/// Runs up to [`PAGE_TURNS`] time slices of `work` on a blocking thread. `work` gets the steps of a slice,
+/// and returns whether it is done.
 pub(super) async fn in_turns<T: Send + 'static>(
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
@@ -148,8 +162,8 @@ pub(super) async fn in_turns<T: Send + 'static>(
             if work(&mut state, TURN_STEPS)? {
                 break;
             }
-            // Scans may occupy all cores, and the threads that serve requests must not wait for a whole time
-            // slice.
+            // Scans may occupy all cores, and the threads that serve requests must not wait until the
+            // operating system preempts one.
             thread::yield_now();
         }
         Ok(state)
@@ -181,10 +195,11 @@ impl<S: Scanner> PageReader<S> {
             || self.scan.scanner.is_full(&self.page)
     }
 
-    /// An empty page is never done for being full, so that each page makes progress.
+    /// Whether the page is complete. An empty page is never done for being full, so that each page makes
+    /// progress.
     fn is_done(&self) -> bool {
         let has_begun = self.finished > 0 || self.open.is_some();
-        self.finished == self.splits.len() || self.failure.is_some() || has_begun && self.is_full()
+        self.finished == self.splits.len() || self.failure.is_some() || (has_begun && self.is_full())
     }
 
     /// Reads for about `steps`. It stops before a split that has more than `max_rows` candidates.
@@ -207,6 +222,7 @@ impl<S: Scanner> PageReader<S> {
         if let Some(cursor) = self.open.take().map(|(_, cursor)| cursor).or_else(kept) {
             return Ok(Some(cursor));
         }
+
         let CompiledScan { map, access, .. } = &*self.scan;
         let rows =
             self.grid.query_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
@@ -216,11 +232,12 @@ impl<S: Scanner> PageReader<S> {
                 Error::unavailable("the map was altered while it was read").hint("run the query again")
             );
         }
+
         turn.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
         Ok(rows.map(|rows| ScanCursor::new(rows, from.as_ref().map(|from| &from.after))))
     }
 
-    /// Adds rows of the next split, at least one, until the page is full or the turn is over.
+    /// Adds rows of the next split, at least one, until the page is full or the time slice is over.
     fn fill(&mut self, mut cursor: ScanCursor, turn: &StepBudget) -> Result<()> {
         while let Some(record) = cursor.next() {
             let steps = StepBudget::for_row();
@@ -238,17 +255,22 @@ impl<S: Scanner> PageReader<S> {
     /// The position after the page, which may have been [truncated](Finished::truncated_after).
     fn progress(self, truncated_after: Option<Key>) -> Result<Progress> {
         let wants_more = truncated_after.is_none() && self.size.rows < self.limit.rows;
-        let keep = |cursor| match wants_more {
-            true => Some(self.scans.cursors.keep(cursor, allowance(&self.grid))),
-            false => {
+        let mut full = None;
+        if let Some((after, cursor)) = self.open {
+            let cursor = if wants_more {
+                Some(self.scans.cursors.keep(cursor, allowance(&self.grid)))
+            } else {
                 discard(cursor);
                 None
-            }
-        };
-        let full = self.open.map(|(after, cursor)| Stop::Full(Resume { after, cursor: keep(cursor) }));
+            };
+            full = Some(Stop::Full(Resume { after, cursor }));
+        }
+
         let Some(after) = truncated_after else {
             return Ok(Progress { finished: self.finished, next: self.failure.map(Stop::Failed).or(full) });
         };
+
+        // A truncated page may end in an earlier split than the one at which the reading has stopped.
         let partition = self.grid.partition_of(&after);
         let finished = self.splits.iter().position(|split| split.partition == partition);
         let finished =

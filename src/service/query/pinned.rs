@@ -1,4 +1,5 @@
-//! The model versions of a query, which are the same on all nodes and for all its pages.
+//! Pins the model versions of a query, so that they are the same on all nodes and for all its pages, even if
+//! an alias moves meanwhile.
 
 use std::sync::Arc;
 
@@ -9,11 +10,12 @@ use serde::{Deserialize, Serialize};
 /// A model of a statement, as the node that was asked has resolved it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PinnedModel {
-    /// As the statement names it.
+    /// The model as the statement names it.
     pub(super) reference: String,
     /// `name@version`.
     pub(super) version: String,
-    /// A model that is deleted and deployed again counts its versions from 1.
+    /// Identifies the version beyond its number: a model that is deleted and deployed again counts its
+    /// versions from 1.
     digest: Digest,
     resolved_in: CatalogVersion,
 }

@@ -1,5 +1,8 @@
 //! Prepares a `SELECT` at the node that was asked: reads its lookups, resolves its models, and runs those
 //! that read no column.
+//!
+//! Compilation is staged. When the compiler meets a `predict` that reads no column, it stops and asks for the
+//! result. The model is run once, and the statement is compiled again with that value among its arguments.
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
@@ -55,11 +58,13 @@ impl Compilation {
             }
             Ok(version.clone())
         };
+
         let context = Context { map: map.map(|map| &*map.map), bindings, model: &model };
         let plan = match Plan::compile(&self.parsed, &context, &self.spec.arguments)? {
             Staged::Ready(plan) => plan,
             Staged::Needs(site, predictor) => return Ok(Staged::Needs(site, (predictor, self))),
         };
+
         self.spec.models = models.take();
         let Compilation { grid, map, spec, .. } = *self;
         Ok(Staged::Ready(match map {
@@ -87,7 +92,8 @@ impl PreparedSelect {
     /// The versions of its models, each as `name@version`.
     pub(super) fn models(&self) -> Vec<String> {
         let (PreparedSelect::Constant(_, spec) | PreparedSelect::Scan(_, CompiledScan { spec, .. })) = self;
-        BTreeSet::from_iter(spec.models.iter().map(|model| model.version.clone())).into_iter().collect()
+        let versions: BTreeSet<_> = spec.models.iter().map(|model| model.version.clone()).collect();
+        versions.into_iter().collect()
     }
 }
 
@@ -132,10 +138,12 @@ impl Service {
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
         };
+
         let grid = self.grid.clone();
         let spec = SelectSpec { statement, arguments, models: Vec::new() };
         let mut compilation =
             Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, spec });
+
         loop {
             match offload(SelectScanner::compile_bytes(&compilation.spec), move || compilation.next_stage())
                 .await?
@@ -149,6 +157,7 @@ impl Service {
         }
     }
 
+    /// Runs a predictor that reads no column, on an empty row.
     async fn predict_once(&self, predictor: &Predictor) -> Result<Parameter> {
         let no_columns = Record::of(Key::from(0).packed(), &Builder::new(&predictor.schema).finish()?);
         let (mut scores, _) = self.grid.predict_stored(predictor, [no_columns].into()).await?;

@@ -1,8 +1,9 @@
-//! The limit on the work of models before the client gets its first row: for all rows if a query sorts or
-//! groups, and else for those that `OFFSET` skips.
+//! Limits the time for which a query runs models before its client gets the first row.
 //!
-//! A short ranking pays nothing for it. Once one has run for a while, its candidates are counted, which gives
-//! its whole cost.
+//! A query that sorts or groups must score all its rows before it returns any; another query, those that
+//! `OFFSET` skips. Once the models have run for [`TRIAL_US`], a second scan counts the candidates, the rows
+//! that are to be scored. Their number and the time per row so far give the whole cost, so a query that is
+//! too expensive fails early. A short query ends before that count, and pays nothing for the limit.
 
 use std::sync::Arc;
 
@@ -36,7 +37,8 @@ pub(super) struct RankingLimit {
 impl RankingLimit {
     /// The limit of a plan; none without predictors.
     pub(super) fn of(plan: &Plan, service: &Service, caller: &Caller) -> Option<Self> {
-        plan.predictors().next().map(|_| RankingLimit {
+        plan.predictors().next()?;
+        Some(RankingLimit {
             service: service.clone(),
             caller: caller.clone(),
             done: ModelWork::default(),
@@ -52,6 +54,7 @@ impl RankingLimit {
         if self.done.elapsed_us < TRIAL_US || self.done.rows >= self.max_rows {
             return Ok(());
         }
+
         let candidates = match self.candidates {
             Some(counted) => counted,
             None => self.count(scan).await?,
@@ -74,8 +77,10 @@ fn check(done: ModelWork, candidates: u64) -> Result<()> {
     if total_us <= MAX_US as f64 {
         return Ok(());
     }
+
     Err(Error::invalid(format!(
-        "predict would take about {:.0} s for {candidates} rows, but a query may use models for {} s before its first row",
+        "predict would take about {:.0} s for {candidates} rows, but a query may use models for {} s before \
+         its first row",
         total_us / 1e6,
         MAX_US / 1_000_000
     ))
@@ -123,7 +128,9 @@ impl Scanner for Candidates {
     }
 
     fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {
-        *rows += u64::from(self.0.plan.matches(record, steps)?);
+        if self.0.plan.matches(record, steps)? {
+            *rows += 1;
+        }
         Ok(PageSize::default())
     }
 }

@@ -42,7 +42,7 @@ impl FromStr for QueryId {
     }
 }
 
-/// What a query is about.
+/// The facts by which a query is listed and logged.
 #[derive(Debug)]
 pub(super) struct Subject {
     pub(super) user: Option<Arc<User>>,
@@ -83,7 +83,7 @@ impl Running {
         Duration::from_micros(self.clock.mono_us())
     }
 
-    /// Records that so many further partitions have been read to their end.
+    /// Records that `partitions` further partitions have been read to their end.
     pub(super) fn note_finished(&self, partitions: usize) {
         self.partitions_done.fetch_add(partitions as u32, Relaxed);
     }
@@ -101,7 +101,8 @@ impl Running {
         tokio::select! {
             biased;
             () = self.cancelled.cancelled() => {
-                let by = self.cancelled_by.get().map(|user| format!(" by the user `{user}`")).unwrap_or_default();
+                let user = self.cancelled_by.get();
+                let by = user.map(|user| format!(" by the user `{user}`")).unwrap_or_default();
                 Err(Error::conflict(format!("the query {} was cancelled{by}", self.id))
                     .hint("its result is incomplete; `embergrid query cancel` ends a query"))
             }

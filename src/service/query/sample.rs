@@ -114,9 +114,11 @@ impl Service {
         caller.check("Grid/Sample", Action::Read(&map.map.name))?;
         let request = options.request(&self.grid, map)?;
         caller.note_poll("Grid/Sample", &map.map.name, &detail::rows(options.condition));
+
         let _turn = GATHERS.acquire().await;
-        let (parts, of_nodes) =
+        let (parts, node_warnings) =
             self.grid.gather(&request, REPORT_TIMEOUT, take(self.grid.clone(), request.clone())).await;
+
         let mut sample = Sample { rows: Vec::new(), writes: 0, since: request.since, warnings: Vec::new() };
         let mut served = 0;
         let mut is_cut_short = false;
@@ -124,28 +126,35 @@ impl Service {
             let part = part?;
             self.grid.adopt(part.catalog).await?;
             sample.rows.extend(part.rows);
-            (sample.writes, sample.since) = (sample.writes + part.writes, sample.since.max(part.since));
+            sample.writes += part.writes;
+            sample.since = sample.since.max(part.since);
             served += part.partitions;
             is_cut_short |= part.is_cut_short;
         }
+
         // A node that is down is not missed once others have taken over its partitions, with their logs.
         let total = usize::from(self.grid.partition_count());
         if served < total {
             sample
                 .warnings
                 .push(format!("the rows of {} of {total} partitions are left out", total - served));
-            sample.warnings.extend(of_nodes.into_iter().filter(|_| caller.may(Action::Monitor)));
+            if caller.may(Action::Monitor) {
+                sample.warnings.extend(node_warnings);
+            }
         }
         if is_cut_short {
             sample
                 .warnings
                 .push("the sample is cut short: its rows are long, or its condition is expensive".into());
         }
+
         sample.rows.sort_unstable_by_key(|row| row.rank);
         sample.rows.truncate(options.limit);
         sample.rows.sort_unstable_by_key(|row| Reverse(row.written_at));
+
         let bytes: usize = sample.rows.iter().map(|row| row.record.size()).sum();
-        self.check_answer(caller, bytes.min(MAX_BYTES)).map(|()| sample)
+        self.check_answer(caller, bytes.min(MAX_BYTES))?;
+        Ok(sample)
     }
 }
 
@@ -161,6 +170,7 @@ impl SampleOptions<'_> {
                 Error::invalid("the window of a sample is at most an hour").hint("a query finds older rows")
             );
         }
+
         let now = grid.time_of_day();
         // Refuses a condition that does not compile before any node works.
         RowFilter::compile_at(&map.map, condition, now)?;
@@ -170,6 +180,7 @@ impl SampleOptions<'_> {
     }
 }
 
+/// Takes this node's part of a sample. The inner error is the caller's, and the outer one this node's.
 async fn take(grid: Grid, request: TakeSample) -> Result<Result<NodeSample>> {
     grid.adopt(request.catalog).await?;
     let turn = TURNS.acquire().await;
@@ -185,11 +196,13 @@ async fn take(grid: Grid, request: TakeSample) -> Result<Result<NodeSample>> {
 fn select(grid: &Grid, request: &TakeSample, recent: Vec<RecentWrites>) -> Result<NodeSample> {
     let map = grid.newest_view().maps.get(&request.map).cloned().ok_or_else(|| no_map(grid, request.map))?;
     let filter = RowFilter::compile_at(&map.map, request.condition.as_deref(), request.now)?;
+
     let since = recent.iter().map(|writes| writes.since).max().unwrap_or(request.since);
     let partitions =
         recent.iter().filter(|one| grid.query_table(request.map, one.partition, |_| ()).is_ok()).count();
     let ranked = ranked(recent);
     let writes = ranked.len() as u64;
+
     let mut rows = Vec::new();
     let mut bytes = 0;
     let mut steps = 0;
@@ -202,6 +215,7 @@ fn select(grid: &Grid, request: &TakeSample, recent: Vec<RecentWrites>) -> Resul
         if is_cut_short {
             break;
         }
+
         let Some(record) = current_row(grid, request.map, partition, &written.record) else { continue };
         let budget = StepBudget::for_row();
         if filter.matches(&record, &budget)? {
@@ -237,7 +251,7 @@ fn current_row(grid: &Grid, map: MapId, partition: PartitionId, written: &Record
     (found.row_version() == written.row_version()).then_some(found)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, request: TakeSample| {

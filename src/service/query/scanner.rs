@@ -1,4 +1,8 @@
-//! The work that a scan does on each row, and its compiled form.
+//! The [`Scanner`] trait: the work that a distributed scan does on each row.
+//!
+//! Counts, queries for stored rows and `SELECT`s differ only in their scanner. The node that was asked sends
+//! a serializable *spec* with each request for a page, from which a primary compiles its own
+//! [`CompiledScan`].
 
 use std::{future::ready, sync::Arc};
 

@@ -1,5 +1,7 @@
-//! The scan of a `SELECT`. With `predict`, a page collects its rows first, and scores them together before it
-//! leaves the node.
+//! The [`Scanner`] of a `SELECT`, which runs at the primaries and turns their rows into partial results.
+//!
+//! Without `predict`, each row goes straight into the page's partial result. With it, a page first collects
+//! its *candidates*, the rows that satisfy the condition, and scores them together before it leaves the node.
 
 use std::{
     collections::VecDeque,
@@ -99,6 +101,7 @@ impl Scanner for SelectScanner {
                 .ok_or_else(unlike)?
                 .find(&node.grid.catalog())
         };
+
         let context = Context { map: Some(&map.map), bindings: &map.bindings, model: &model };
         let statement = node.scans.statements.parse(&spec.statement)?;
         let Statement::Select(parsed) = &*statement else { return Err(unlike()) };
@@ -143,6 +146,7 @@ impl Scanner for SelectScanner {
             self.plan.add(&mut page.partial, record, steps)?;
             return Ok(PageSize { rows: page.partial.rows(), bytes: page.partial.bytes() });
         }
+
         if self.plan.matches(record, steps)? {
             self.plan.charge_features(record, steps)?;
             page.candidate_bytes += record.size();
@@ -158,8 +162,12 @@ impl Scanner for SelectScanner {
         if page.candidates.is_empty() {
             return Ok(Finished { page, truncated_after: None });
         }
+
         let catalog = grid.catalog();
-        self.models.iter().try_for_each(|model| model.find(&catalog).map(drop))?;
+        for model in &self.models {
+            model.find(&catalog)?;
+        }
+
         let records: Arc<[Record]> = page.candidates.into();
         let mut scores = Vec::new();
         let mut work = ModelWork::default();
@@ -168,21 +176,26 @@ impl Scanner for SelectScanner {
             scores.push(of_rows);
             work.elapsed_us += elapsed_us;
         }
-        if let Some((limit, rows)) = self.max_candidates.as_ref().zip(rows_per_page(grid, &self.plan)) {
+        if let (Some(limit), Some(rows)) = (&self.max_candidates, rows_per_page(grid, &self.plan)) {
             limit.store(rows, Relaxed);
         }
+
         let rest = Candidate::all(&records, scores)?;
         let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
         scored.work(INLINE_STEPS)?;
         while !scored.is_done() {
             scored = in_turns(scored, ScoredRows::work).await?;
         }
+
         let added = &records[..records.len() - scored.rest.len()];
         work.rows = added.len() as u64;
-        let last = added.last().filter(|_| !scored.rest.is_empty());
+        let truncated_after = match added.last() {
+            Some(last) if !scored.rest.is_empty() => Some(Key::from_packed(last.key())?),
+            _ => None,
+        };
         Ok(Finished {
             page: SelectPage { partial: scored.partial, work, ..SelectPage::default() },
-            truncated_after: last.map(|record| Key::from_packed(record.key())).transpose()?,
+            truncated_after,
         })
     }
 }

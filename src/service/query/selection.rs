@@ -1,4 +1,5 @@
-//! The scan for stored rows: whole, with their versions and lineage.
+//! The [`Scanner`] that returns the stored rows that satisfy a condition: whole, with their versions and
+//! lineage, or only their keys. The primaries encode the rows as the client gets them.
 
 use std::sync::Arc;
 

@@ -32,7 +32,7 @@ pub(crate) async fn size(grid: &Grid, map: MapId) -> Result<u64> {
     Ok(total)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<Size>(grid, net);
 }

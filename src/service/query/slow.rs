@@ -1,4 +1,5 @@
-//! The slow query log.
+//! The slow query log. Only the time that a query works counts, so a client that reads slowly does not make
+//! its query slow.
 
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ pub(super) fn log_if_slow(running: &Running, worked: Duration, threshold_ms: u32
     if threshold_ms == 0 || worked < Duration::from_millis(threshold_ms.into()) {
         return;
     }
+
     let query = running.describe();
     tracing::warn!(
         query = %query.query,

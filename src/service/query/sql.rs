@@ -1,4 +1,7 @@
-//! Statements: checks one, and answers it or starts its scan.
+//! The entry points for SQL statements, for all protocols.
+//!
+//! A statement is parsed, prepared (its grants are checked and its plan is compiled), and run. Only a
+//! `SELECT` with a `FROM` starts a distributed scan; all other statements are answered at this node.
 
 use std::sync::Arc;
 
@@ -106,6 +109,7 @@ impl Service {
         if matches!(&*statement, Statement::Select(select) if select.is_full_scan()) {
             return Ok(None);
         }
+
         let prepared = self.prepare_sql(caller, &statement, query).await?;
         if let Prepared::Select(select) = &prepared
             && let PreparedSelect::Scan(map, scan) = &**select
@@ -113,6 +117,7 @@ impl Service {
         {
             return Ok(None);
         }
+
         self.run_sql(caller, prepared).await.map(Some)
     }
 
@@ -128,9 +133,9 @@ impl Service {
         let whole = |rows: Batch| (rows.into_values(), empty().boxed());
         let (models, (first, rest)) = match prepared {
             Prepared::Done { rows, models, .. } => (models, whole(rows)),
-            Prepared::Select(select) => (
-                select.models(),
-                match *select {
+            Prepared::Select(select) => {
+                let models = select.models();
+                let batches = match *select {
                     PreparedSelect::Constant(plan, _) => {
                         // A short statement can select a long column of a lookup.
                         let (row, rest) = whole(Merger::without_map(plan)?);
@@ -141,8 +146,9 @@ impl Service {
                         caller.note_scan(CALL, &map.map.name, || mask_literals(&scan.spec.statement));
                         merge::start(self, caller, &map, scan).await?
                     }
-                },
-            ),
+                };
+                (models, batches)
+            }
         };
         Ok(SqlResult { columns, models, first, rest })
     }
@@ -163,6 +169,7 @@ impl Service {
             }
             Statement::ShowTables => return Ok(Prepared::done(self.readable_maps(caller), Vec::new())),
         };
+
         let map = parsed.map.as_deref().map(|name| self.open(caller, name, Action::Read)).transpose()?;
         let select = within_time_limit(self.limits, self.prepare_select(caller, parsed, map, query)).await?;
         Ok(match statement {
@@ -189,7 +196,8 @@ impl Service {
         name: &'n str,
         action: fn(&'n str) -> Action<'n>,
     ) -> Result<Arc<MapView>> {
-        caller.check(CALL, action(name)).and_then(|()| self.map(name))
+        caller.check(CALL, action(name))?;
+        self.map(name)
     }
 
     fn readable_maps(&self, caller: &Caller) -> (Vec<Column>, Batch) {

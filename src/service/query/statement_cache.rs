@@ -34,7 +34,11 @@ impl StatementCache {
             }
             cache.old.remove(text)
         };
-        let statement = old.map_or_else(|| Statement::parse(text).map(Arc::new), Ok)?;
+
+        let statement = match old {
+            Some(statement) => statement,
+            None => Arc::new(Statement::parse(text)?),
+        };
         if text.len() <= MAX_TEXT_BYTES {
             self.insert(text, statement.clone());
         }
@@ -43,7 +47,8 @@ impl StatementCache {
 
     fn insert(&self, text: &str, statement: Arc<Statement>) {
         let bytes = size_of::<Statement>() + compiled_bytes(text);
-        // Declared before the guard, so that it is dropped after it.
+
+        // Declared before the guard, so that the old generation is freed after the lock is released.
         let _dropped;
         let mut cache = self.0.lock();
         if cache.young_bytes + bytes > GENERATION_BYTES {
@@ -51,6 +56,7 @@ impl StatementCache {
             _dropped = std::mem::replace(&mut cache.old, young);
             cache.young_bytes = 0;
         }
+
         cache.young_bytes += bytes;
         cache.young.insert(text.to_owned(), statement);
     }

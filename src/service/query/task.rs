@@ -29,6 +29,7 @@ impl<T> QueryClient<T> {
     ) -> Result<()> {
         let delivered = async {
             work.await?;
+            // The channel holds one page, so a slot is free again once the client has taken the last.
             drop(self.pages.reserve().await);
             Ok(())
         };
@@ -40,7 +41,7 @@ impl<T> QueryClient<T> {
     }
 }
 
-/// Starts the task. The stream has its pages, and then its error.
+/// Starts the task of a query. The returned stream yields its pages, and then its error, if any.
 pub(super) fn spawn<T, F>(
     limits: Limits,
     caller: Caller,

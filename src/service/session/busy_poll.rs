@@ -7,7 +7,7 @@
 use embergrid_node::runtime::Clock;
 use tokio::task::{JoinHandle, yield_now};
 
-/// The least and the most short waits in a row that polling requires.
+/// The bounds on the number of consecutive short waits that a session needs before it polls.
 const MIN_STREAK: u32 = 2;
 const MAX_STREAK: u32 = 256;
 
@@ -39,6 +39,7 @@ impl BusyPoll {
         if self.waiting_since_us.is_some() {
             return;
         }
+
         let now_us = self.clock.mono_us();
         self.waiting_since_us = Some(now_us);
         if self.predictor.is_worth_polling() {

@@ -1,9 +1,11 @@
 //! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames.
 //!
 //! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations, and
-//! [`Statements`] the short statements. Everything but those runs in the task that writes the replies, which
-//! is polled only while the connection can accept another reply. This gives backpressure: if a client does
-//! not read its replies, no more frames are read from it.
+//! [`Statements`] the short SQL statements. Everything but the statements runs in the task that writes the
+//! replies, which is polled only while the connection can accept another reply. This gives backpressure: if a
+//! client does not read its replies, no more frames are read from it. A session also has limited *credit*, a
+//! bound on its operations and bytes in flight, and works in time slices, so that it shares its thread with
+//! other connections.
 
 mod busy_poll;
 mod operation_queue;
@@ -66,7 +68,7 @@ pub struct Reserver {
 }
 
 impl Reserver {
-    /// Fails if the budget lacks so many bytes.
+    /// Reserves `bytes`, or fails if the budget lacks them.
     pub fn reserve(&self, bytes: usize) -> Result<Reservation> {
         Ok(self.budget.reserve(MemoryOwner::Requests, self.tenant, bytes)?.revocable(self.disconnect.clone()))
     }
@@ -86,6 +88,7 @@ impl Service {
         caller.check("Grid/Session", Action::Connect)?;
         let grid = self.grid.clone();
         let limits = self.limits;
+
         let first = tokio::time::timeout(HELLO_TIMEOUT, frames.try_next())
             .await
             .map_err(|_| Error::invalid("the client sent no `hello` in time"))??;
@@ -93,15 +96,21 @@ impl Service {
             Error::invalid("a session begins with a frame that has `hello`")
                 .hint("is it an Embergrid client?")
         })?;
-        let asked = hello.session.map(SessionId).filter(|_| hello.cluster == Some(grid.cluster()));
-        let resumed = match asked {
-            Some(session) if grid.resume_session(session, &hello.secret).await? => Some(session),
-            _ => None,
+
+        // A session can be resumed only in the cluster that has opened it.
+        let resumed = if let Some(session) = hello.session.map(SessionId)
+            && hello.cluster == Some(grid.cluster())
+            && grid.resume_session(session, &hello.secret).await?
+        {
+            Some(session)
+        } else {
+            None
         };
         let id = match resumed {
             Some(id) => id,
             None => grid.open_session().await?,
         };
+
         let welcome = v1::Welcome {
             session: id.0,
             cluster: grid.cluster(),
@@ -146,7 +155,7 @@ pub struct Session {
     welcome: Option<v1::Welcome>,
     /// The operations of the last frame that wait for credit.
     ops: OperationQueue,
-    /// When that frame was read.
+    /// The time at which that frame was read.
     frame_us: u64,
     statements: Statements,
     reserver: Reserver,
@@ -175,22 +184,27 @@ impl Stream for Session {
         if let Some(welcome) = this.welcome.take() {
             return Poll::Ready(Some(Ok(ServerFrame { welcome: Some(welcome), ..Default::default() })));
         }
+
         if !this.caller.is_valid() {
             // Discard the client's remaining operations. `stop` reports the reason below.
             this.ops = OperationQueue::default();
             this.frames = None;
         }
+
         loop {
             if this.has_operations() || this.statements.has_queued() {
                 ready!(this.turns.poll_turn(cx));
             }
-            // If so, `execute` polls the permit, which will wake this task.
+
+            // If the session is already throttled, `execute` polls the permit, which will wake this task. A
+            // permit that `execute` has only just requested has not been polled, and needs another round.
             let was_throttled = this.pending_permit.is_some();
             if let Err(error) = this.advance_statements(cx).and_then(|()| this.execute(cx)) {
                 this.frames = None;
                 let error = Error::invalid(format!("an operation is malformed: {error}"));
                 return Poll::Ready(Some(Err(error)));
             }
+
             let is_waiting = this.pipeline.poll_answers(cx).is_pending();
             if this.pipeline.has_answers() {
                 let replies = this.pipeline.answers().take(ANSWER_BYTES);
@@ -199,11 +213,14 @@ impl Stream for Session {
             if !is_waiting || this.statements.has_queued() {
                 continue;
             }
+
+            // No reply is ready. See whether the stream must end.
             let Some(stop) = &mut this.stop else { return Poll::Ready(None) };
             if let Poll::Ready(reason) = stop.as_mut().poll(cx) {
                 this.stop = None;
                 return Poll::Ready(Some(Err(reason)));
             }
+
             if !this.pipeline.has_credit() {
                 return Poll::Pending;
             }
@@ -213,6 +230,8 @@ impl Stream for Session {
                 }
                 continue;
             }
+
+            // The last frame is used up, so read the next one.
             if !this.reserve_under_way() {
                 return Poll::Pending;
             }
@@ -263,6 +282,7 @@ impl Session {
     /// memory for them: the next frame must then wait for their answers.
     fn reserve_under_way(&mut self) -> bool {
         self.ops = OperationQueue::default();
+
         let bytes = self.pipeline.bytes() + self.pipeline.under_way() * OPERATION_BYTES;
         if bytes <= FREE_BYTES {
             self.reservations.clear();
@@ -280,11 +300,13 @@ impl Session {
         self.has_new_frame = true;
         self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
+
         let batch_len = (self.turns.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
         let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
         self.ops = OperationQueue::new(elements, batch_len, order);
+
         if !frame.statements.is_empty() {
             self.statements.queue(frame.statements.elements());
         }
@@ -314,15 +336,20 @@ impl Session {
         if !self.has_operations() {
             return Ok(());
         }
+
         let since_us = self.grid.mono_us();
         let mut work = 0;
+
         // A permit is held until the batch is submitted.
         let permit = self.pending_permit.as_mut().map(|pending| Pin::new(pending).poll(cx));
-        self.pending_permit.take_if(|_| matches!(permit, Some(Poll::Ready(_))));
+        if matches!(permit, Some(Poll::Ready(_))) {
+            self.pending_permit = None;
+        }
         let mut congested = if permit.is_none() { self.congested() } else { None };
         // An empty batch still answers the reads that are queued.
         let max_work =
             if self.pending_permit.is_some() { 0 } else { self.turns.batch_work(self.grid.slack()) };
+
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
         let mut batch = self.pipeline.begin_since(self.frame_us);
@@ -333,6 +360,8 @@ impl Session {
             work += OPERATION_WORK;
             match Operation::decode(element, cluster)? {
                 Decoded { idempotency_key, operation: Ok(mut operation), .. } => {
+                    // The throttle is asked once per batch, at the first write that would add to the
+                    // congested queue. If it holds the session back, that write is executed later.
                     if let Some((queue, len)) =
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
                         && self.throttle.is_bulk(len)
@@ -342,6 +371,7 @@ impl Session {
                         self.ops.put_back();
                         break;
                     }
+
                     work += operation.text_bytes() as u64;
                     if operation.has_parameters() {
                         if !batch.bind(&mut operation) {
@@ -358,6 +388,7 @@ impl Session {
                 Decoded { tag, operation: Err(error), .. } => batch.refuse(tag, error),
             }
         }
+
         batch.submit();
         self.turns.record(work, self.grid.mono_us().saturating_sub(since_us));
         Ok(())

@@ -1,9 +1,9 @@
 //! The order in which a session executes the operations of a frame.
 //!
-//! A frame of many operations takes several [turns](crate::flow_control::turn). Cut in the client's order,
-//! each would bring an operation or two to most partitions, which would then be loaded into the cache, and
-//! send a frame to their backups, again in every turn. So such a frame is sorted by partition. The writes to
-//! one partition, and so to one key or entity, keep their order.
+//! A frame of many operations takes several [time slices](crate::flow_control::turn). Cut in the client's
+//! order, each slice would bring an operation or two to most partitions, which would then be loaded into the
+//! cache, and send a frame to their backups, again in every slice. So such a frame is sorted by partition.
+//! The writes to one partition, and so to one key or entity, keep their order.
 
 use std::cmp::Reverse;
 
@@ -49,7 +49,10 @@ impl PartitionOrder {
     /// read.
     fn partition_of(&self, element: Element<'_>) -> Option<u16> {
         let (map, key) = OpRef::read_target(element).ok()?;
-        (!self.unsorted_maps.contains(&MapId(map))).then(|| partition_of_packed(key, self.partition_count).0)
+        if self.unsorted_maps.contains(&MapId(map)) {
+            return None;
+        }
+        Some(partition_of_packed(key, self.partition_count).0)
     }
 
     /// Fills an empty window, and sorts it. The order of partitions starts at that of the first operation, so
@@ -64,6 +67,7 @@ impl PartitionOrder {
             is_sortable &= rank.is_some();
             window.push(Reverse((rank.unwrap_or_default(), position)));
         }
+
         if is_sortable { window.sort_unstable() } else { window.reverse() }
     }
 }
@@ -87,6 +91,7 @@ impl OperationQueue {
             let Some(order) = &self.order else { return self.elements.read_next() };
             order.fill_window(&mut self.window, &mut self.elements);
         }
+
         Reverse((_, self.last)) = self.window.pop()?;
         self.elements.read_at(self.last)
     }
@@ -186,7 +191,8 @@ columns = [{ name = "size", type = "i64" }]"#;
             map("rolling", ""),
             map(
                 "windows",
-                r#"context.windows = [{ entity = "shop", features = [{ name = "m", agg = "count", over = "1d" }] }]"#,
+                "context.windows = [{ entity = \"shop\", features = [{ name = \"m\", agg = \"count\", \
+                 over = \"1d\" }] }]",
             ),
             map(
                 "lookups",

@@ -1,4 +1,4 @@
-//! The short statements of a session.
+//! The short SQL statements of a session.
 //!
 //! A session answers a statement with its whole result, or declines it: the client then opens a stream for
 //! it. Each statement is a task, so that it neither holds up the session's operations nor waits for a client
@@ -81,7 +81,7 @@ impl Statements {
         !self.has_queued() && self.tasks.is_empty()
     }
 
-    /// Collects replies, and starts queued statements for about the work of one turn. It stops early if
+    /// Collects replies, and starts queued statements for about the work of one time slice. It stops early if
     /// `replies` is full.
     pub(super) fn advance(
         &mut self,
@@ -102,6 +102,7 @@ impl Statements {
             // Releases the frame.
             self.queued = Elements::default();
         }
+
         while replies.bytes() < ANSWER_BYTES
             && let Poll::Ready(Some(finished)) = self.tasks.poll_join_next(cx)
         {
@@ -130,24 +131,30 @@ fn start(
             .hint("send fewer at once, or raise `server.calls`");
         return Ok(Some(runner.reply(tag, Err(error))));
     }
+
     let request = element.decode::<v1::StatementOp>()?.request.unwrap_or_default();
     let only_columns = request.only_columns;
     let (query, memory) = match runner.admit(request, bytes) {
         Ok(admitted) => admitted,
         Err(error) => return Ok(Some(runner.reply(tag, Err(error)))),
     };
+
     let runner = runner.clone();
     tasks.spawn(async move {
         let running = AssertUnwindSafe(timeout(MAX_TIME, runner.run(query, only_columns, &memory)));
-        let outcome =
-            running.catch_unwind().await.map_or_else(|_| Err(fault()), |timed| timed.unwrap_or(Ok(None)));
+        let outcome = match running.catch_unwind().await {
+            Ok(Ok(outcome)) => outcome,
+            // A statement that takes too long is declined.
+            Ok(Err(_elapsed)) => Ok(None),
+            Err(_panic) => Err(fault()),
+        };
         (runner.reply(tag, outcome), memory)
     });
     Ok(None)
 }
 
 impl Runner {
-    /// Checks a request of so many encoded bytes, and reserves its memory.
+    /// Checks a request whose encoding has `bytes` bytes, and reserves its memory.
     fn admit(&self, request: v1::SqlRequest, bytes: usize) -> Result<(SqlQuery, Reservation)> {
         let query = sql_messages::query(request)?;
         let decoded = query.parameters.bytes() + size_of_val(query.lookups.as_slice());
@@ -169,6 +176,7 @@ impl Runner {
             let Some(reply) = collect(result, memory).await? else { return Ok(None) };
             reply
         };
+
         memory.take(reply.encoded_len() - reply.values.len() + size_of_val(reply.columns.as_slice()))?;
         Ok(Some(reply))
     }

@@ -24,6 +24,7 @@ pub fn until<T: Send + 'static>(
     // Report a panic as an error: a stream that simply ended would look complete.
     let messages =
         AssertUnwindSafe(messages).catch_unwind().map(|next| next.unwrap_or_else(|_| Err(fault())));
+
     let state = Some((Box::pin(messages), Box::pin(ended)));
     Box::pin(unfold(state, |state| async move {
         let (mut messages, mut ended) = state?;

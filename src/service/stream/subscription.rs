@@ -1,4 +1,7 @@
 //! Subscriptions: the changes of a map as a stream.
+//!
+//! The grid merges the changes of all partitions into [`Notice`]s. This file adds what every protocol needs
+//! around them: the check of the grant, the memory reservation, the audit record and the metrics.
 
 use std::sync::Arc;
 
@@ -76,6 +79,7 @@ impl Feed {
         let Subscribe { map, condition, kinds, from, snapshot } = request;
         let name = &map.map.name;
         let metrics = service.grid.metrics();
+
         caller.check("Grid/Subscribe", Action::Read(name))?;
         service.grid.check_not_cut_off()?;
         let _memory = service.grid.budget().reserve(
@@ -83,10 +87,12 @@ impl Feed {
             caller.tenant(),
             footprint(service, condition),
         )?;
+
         let subscription = service.grid.subscribe(name, condition, kinds, from, snapshot)?;
         caller.note_scan("Grid/Subscribe", name, || {
             detail::rows(condition) + if snapshot { "; with a snapshot" } else { "" }
         });
+
         let events = metrics.events(name);
         let overruns = metrics.overruns(name);
         let errors = metrics.subscription_errors(name);
@@ -97,6 +103,7 @@ impl Feed {
         let notice = self.next_without_failures().await?;
         // Schema and bindings change while a subscription lasts.
         self.map = self.service.latest(&self.map);
+
         match &notice {
             Notice::Events { events, .. } => self.events.add(events.len() as u64),
             Notice::Overrun { .. } => self.overruns.add(1),
@@ -116,6 +123,7 @@ impl Feed {
             if !events.is_empty() {
                 return Ok(notice);
             }
+
             // The subscriber's token must advance, or it falls out of the retained log.
             if self.subscription.in_snapshot().next().is_none() {
                 return Ok(Notice::Bookmark);
@@ -124,9 +132,9 @@ impl Feed {
     }
 }
 
-/// The memory of a subscription on all nodes. It spreads evenly over them, so each stays within its share if
-/// each reserves the whole for its own subscribers. A node that refused another's subscriber could only make
-/// it wait.
+/// The memory of a subscription on all nodes together, which the subscriber's node reserves alone. That
+/// memory spreads evenly over the nodes, so each stays within its share if each reserves the whole for its
+/// own subscribers. A node that refused another node's subscriber could only make it wait.
 fn footprint(Service { grid, .. }: &Service, condition: Option<&str>) -> usize {
     let on_each_node = NODE_BYTES + condition.map_or(0, compiled_bytes);
     grid.catalog().members().count() * on_each_node + usize::from(grid.partition_count()) * PARTITION_BYTES

@@ -1,4 +1,5 @@
-//! The topology stream: where the primaries are, at once and after every change.
+//! The topology stream, which tells a client the node that leads each partition: at once, and again after
+//! every change. With it, an SDK sends each operation straight to its primary.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -30,11 +31,13 @@ impl Published {
     async fn next(mut self) -> Result<Option<(v1::Topology, Published)>> {
         loop {
             let next = topology(&self.catalog.borrow_and_update());
+            // A new version alone is not worth a message.
             self.last.version = next.version;
             if next != self.last {
                 self.last = next.clone();
                 return Ok(Some((next, self)));
             }
+
             if self.catalog.changed().await.is_err() {
                 return Ok(None);
             }
@@ -51,7 +54,8 @@ fn topology(catalog: &Catalog) -> v1::Topology {
     let nodes: Vec<v1::TopologyNode> = named
         .map(|member| v1::TopologyNode { id: member.node.id.0, address: member.node.address.clone() })
         .collect();
-    // Members are sorted by id.
+
+    // A primary is given as the index of its node plus one, and 0 means none. Members are sorted by id.
     let place = |node: NodeId| nodes.binary_search_by_key(&node.0, |node| node.id).ok();
     let number = |at: usize| u32::try_from(at + 1).unwrap_or(0);
     let primaries = primaries.into_iter().map(|node| node.and_then(place).map_or(0, number)).collect();

@@ -1,5 +1,8 @@
-//! The details of audit records: the versions and digests that a call has put to work, and its SQL without
-//! literals.
+//! Builds the texts for the `detail` field of audit records.
+//!
+//! A request names a model or a processor by a reference whose meaning can change, such as an alias. These
+//! functions look up the exact version and digest in the catalog, so that the log shows which code has run.
+//! SQL is recorded without its literals, which may be values of rows.
 
 use embergrid_api::resource::{
     Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
@@ -8,7 +11,7 @@ use embergrid_catalog::{Binding, Catalog, RowUpdate};
 use embergrid_definitions::expr::{Predicate, mask_literals};
 use embergrid_types::{Digest, JobId, Timestamp};
 
-/// The rows that a condition selects. The condition must have compiled.
+/// Describes the rows that a condition selects. The condition must have compiled.
 pub(crate) fn rows(condition: Option<&str>) -> String {
     match condition.filter(|text| !text.trim().is_empty()) {
         Some(text) => format!("where {}", mask_literals(text)),
@@ -31,6 +34,7 @@ pub(crate) fn processor(catalog: &Catalog, reference: &str) -> Option<String> {
     catalog.processors().select(reference).ok().map(|one| version(&one.name, one.version, one.module.digest))
 }
 
+/// Describes one revision of a binding by its number, its model and the digest of its spec.
 fn revision(catalog: &Catalog, binding: &Binding) -> String {
     let model = catalog.model_of(binding).ok().flatten();
     let model = model.map(|one| format!(" with {}", version(&one.name, one.version, one.digest)));
@@ -47,7 +51,7 @@ pub(crate) fn followers(catalog: &Catalog, model: &str, alias: &str) -> Vec<Stri
     following.map(|binding| format!("binding {} at revision {}", binding.name, binding.revision)).collect()
 }
 
-/// The stable revision of a binding, and its candidate.
+/// Describes the stable revision of a binding, and the candidate that is being tried beside it, if any.
 pub(crate) fn revisions(catalog: &Catalog, name: &str) -> Vec<String> {
     let stable = catalog.binding(name).ok().map(|binding| revision(catalog, binding));
     let candidate =
@@ -62,6 +66,7 @@ pub(crate) fn applied(after: &Catalog, Applied { resource, outcome, .. }: &Appli
     let spec = &resource.spec;
     let mut details =
         vec![outcome.name().to_owned(), format!("spec {}", Digest::of(spec.to_string().as_bytes()))];
+
     match resource.kind.as_str() {
         BindingSpec::KIND => details.extend(revisions(after, name)),
         ModelSpec::KIND => {
@@ -112,6 +117,7 @@ pub(crate) fn job_request(
         RowUpdate::Invoke(call) => Some(call.processor.clone()),
         RowUpdate::Set(text) => map.parse_update(text, now).is_ok().then(|| mask_literals(text)),
     });
+
     let scope = map.scope().with_now(Some(now));
     let compiles = condition.is_none_or(|text| Predicate::parse(text, &scope).is_ok());
     update.into_iter().chain(compiles.then(|| rows(condition))).collect()

@@ -1,4 +1,5 @@
-//! A log file that rotates by size, so that refused clients cannot fill the disk.
+//! The file of the audit log. It rotates by size and keeps a fixed number of older files, so that refused
+//! clients cannot fill the disk.
 
 use std::{
     ffi::OsString,
@@ -31,11 +32,13 @@ impl RotatingFile {
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         // Open the new handle before closing the old one, so that the reader of a pipe does not see EOF.
         self.file = append_to(&self.path)?;
+
         let mut bytes = self.file.metadata()?.len();
         if bytes > 0 && bytes + lines.len() as u64 > self.max_bytes {
             self.rotate()?;
             bytes = 0;
         }
+
         // A full disk may cause a partial write: truncate it away.
         self.file.write_all(lines).inspect_err(|_| drop(self.file.set_len(bytes)))
     }
@@ -44,6 +47,7 @@ impl RotatingFile {
         for number in (1..KEPT).rev() {
             rename(&rotated(&self.path, number), &rotated(&self.path, number + 1))?;
         }
+
         rename(&self.path, &rotated(&self.path, 1))?;
         self.file = append_to(&self.path)?;
         Ok(())
@@ -62,6 +66,7 @@ pub(super) fn tail(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
+
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(max_bytes)))?;

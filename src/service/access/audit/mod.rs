@@ -3,6 +3,10 @@
 //!
 //! A line records the user, the client address, the call and its outcome. It never contains tokens, keys,
 //! rows or the literals of SQL.
+//!
+//! There are two ways to record an event. [`Audit::note`] returns once the line is written, and is for
+//! actions that have changed something. [`Audit::count`] only queues the event, and is for those that a
+//! client can repeat cheaply: identical ones are merged, rate-limited, and written once a second.
 
 pub(crate) mod detail;
 mod file;
@@ -44,8 +48,10 @@ impl Audit {
             Error::invalid(format!("the audit log `{}` cannot be written: {error}", path.display()))
                 .hint("set `node.audit_file` to another file")
         })?;
+
         // Create the series now: an alert on its increase needs an initial value.
         grid.metrics().lost_audit_lines().add(0);
+
         let log = Log {
             grid: grid.clone(),
             pending: Mutex::default(),
@@ -102,7 +108,7 @@ impl Audit {
         self.note(Record::by(Actor::DataDirectory, "user recover", request.user, error.as_ref())).await;
     }
 
-    /// Writes the pending records.
+    /// Writes the queued records.
     pub(crate) async fn flush(&self) {
         let Audit(Some(log)) = self else { return };
         let _turn = log.flushing.lock().await;
@@ -112,11 +118,13 @@ impl Audit {
         }
     }
 
-    /// Writes the pending records every second.
+    /// Writes the queued records every second.
     pub(crate) async fn run(self) {
         loop {
             tokio::time::sleep(FLUSH_EVERY).await;
-            self.0.iter().for_each(|log| log.pending.lock().tick());
+            if let Some(log) = &self.0 {
+                log.pending.lock().tick();
+            }
             self.flush().await;
         }
     }
@@ -135,6 +143,7 @@ impl Log {
             Ok(Err(error)) => error.to_string(),
             Err(ended) => ended.to_string(),
         };
+
         lost.add(count);
         tracing::error!("failed to write {count} lines of the audit log: {error}");
     }

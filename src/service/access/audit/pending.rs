@@ -1,5 +1,6 @@
-//! PURE: counts the events that a client can repeat at little cost until they are written: refusals, scans,
-//! and actions that have failed, were abandoned or have changed nothing.
+//! PURE: the queue of audit events that a client can repeat at little cost: refusals, scans, and actions that
+//! have failed, were abandoned or have changed nothing. Identical events are counted, and written as one
+//! line.
 //!
 //! Clients can invent any number of names, so a token bucket limits the lines for each user and outcome. A
 //! flood then neither rotates old entries away quickly, nor hides the lines of other users.
@@ -27,6 +28,8 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Counts an event. One that needs a new line takes tokens from its bucket. If the bucket is empty, the
+    /// event is counted under an overflow record instead.
     pub(super) fn add(&mut self, mut record: Record) {
         if !self.counts.contains_key(&record) {
             let spent = self.spent.entry(record.bucket()).or_default();
@@ -131,12 +134,15 @@ mod tests {
     #[test]
     fn a_poll_is_recorded_once_a_minute() {
         let mut pending = Pending::default();
-        let recorded = (0..130).filter(|_| {
+        let mut recorded = Vec::new();
+        for second in 0..130 {
             pending.add_poll(Record::scan(Some("u"), None, "Grid/Sample", "a"));
             pending.tick();
-            !pending.take().is_empty()
-        });
-        assert_eq!(Vec::from_iter(recorded), [0, 60, 120]);
+            if !pending.take().is_empty() {
+                recorded.push(second);
+            }
+        }
+        assert_eq!(recorded, [0, 60, 120]);
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! The newest lines of the audit logs of all nodes.
+//! Answers the call [`GetAudit`] with the newest lines of the audit logs of all nodes.
+//!
+//! Each node has its own file. The node that the client asks collects the last lines from every node, and
+//! merges them by time.
 
 use std::{
     io::ErrorKind,
@@ -44,8 +47,10 @@ impl Handle<GetAudit> for Service {
             return Err(Error::invalid(format!("a request gets at most {MAX_LINES} lines, not {limit}"))
                 .hint("older lines are in the audit file of each node"));
         }
+
         let own = read(self.audit_file.clone(), limit);
         let (parts, warnings) = self.grid.gather(&GetLines(limit), REPORT_TIMEOUT, own).await;
+
         let mut lines = Vec::new();
         for (node, part) in parts {
             lines.extend(part.into_iter().map(|line| NodeAuditLine { node: node.name.clone(), line }));
@@ -74,6 +79,7 @@ fn newest_lines(path: &Path, limit: usize) -> Result<Vec<AuditLine>> {
                 tail.map_err(|error| Error::unavailable(format!("its audit log cannot be read: {error}")))?
             }
         };
+
         bytes_left -= tail.len() as u64;
         let parsed = tail.rsplit(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
         lines.extend(parsed.take(missing).collect::<Vec<AuditLine>>());

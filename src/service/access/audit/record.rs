@@ -1,4 +1,8 @@
-//! PURE: one line of the audit log.
+//! PURE: one event of the audit log, and its form as a line of JSON.
+//!
+//! Records are also the keys by which identical events are counted and rate-limited, so they have no
+//! timestamp. Their texts may come from clients, and are therefore cut to a limit and reduced to printable
+//! ASCII.
 
 use std::net::IpAddr;
 
@@ -98,7 +102,8 @@ impl Record {
     /// The overflow record, which aggregates the events of a bucket when there are too many to list. A scan
     /// keeps its map, so that a flood cannot hide which map was read.
     pub(super) fn others(&self) -> Self {
-        Record { on: self.on.clone().filter(|_| self.is_scan), ..self.bucket() }
+        let on = if self.is_scan { self.on.clone() } else { None };
+        Record { on, ..self.bucket() }
     }
 
     /// Formats the record as one JSON line, including the newline. `count` is the number of identical events.
@@ -118,7 +123,7 @@ impl Record {
     }
 }
 
-/// The text in printable characters, with a mark if it is too long.
+/// The text in printable characters. If it is too long, it is cut and says how much is missing.
 fn sanitized(text: &str) -> String {
     let mut chars = text.chars();
     let kept: String = chars.by_ref().take(MAX_CHARS).map(printable).collect();

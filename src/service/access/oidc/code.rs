@@ -1,4 +1,5 @@
-//! The node's part of the authorization code flow with PKCE (RFC 7636).
+//! The node's part of a login to the web console: OpenID Connect's authorization code flow with PKCE (RFC
+//! 7636).
 //!
 //! The browser goes to the provider, and checks `state` when it returns. The node redeems the code, so the
 //! console connects to no other origin, and the provider needs no CORS settings.
@@ -55,13 +56,11 @@ impl Service {
         let catalog = self.grid.catalog();
         let providers = catalog.providers().iter().map(|(name, provider)| {
             let fetched = self.access.providers.issuer(name, &provider.spec).current();
+            let endpoints = if fetched.error.is_none() { fetched.endpoints } else { None };
             LoginProvider {
                 name: name.clone(),
                 issuer: provider.spec.issuer.clone(),
-                authorization_endpoint: fetched
-                    .endpoints
-                    .filter(|_| fetched.error.is_none())
-                    .map(|it| it.authorization),
+                authorization_endpoint: endpoints.map(|endpoints| endpoints.authorization),
                 client_id: provider.spec.client_id.clone(),
                 scope: provider.spec.scope(),
             }
@@ -88,12 +87,12 @@ impl Service {
     }
 }
 
-/// The addresses of the clients whose codes are being redeemed. Anybody can send codes, so one address must
-/// not take all places.
+/// The addresses of the clients whose codes are being redeemed. Anybody can send codes, so their number is
+/// limited, in total and for each address.
 #[derive(Default)]
 pub(super) struct Exchanges(parking_lot::Mutex<Vec<Option<IpAddr>>>);
 
-/// A place among the [`Exchanges`].
+/// One entry of the [`Exchanges`], which is removed when this is dropped.
 struct Exchange<'a>(&'a Exchanges, Option<IpAddr>);
 
 impl Exchanges {
@@ -122,6 +121,7 @@ impl Drop for Exchange<'_> {
 }
 
 impl Providers {
+    /// Exchanges a code for an ID token at the provider, and checks that the token belongs to this login.
     async fn redeem(&self, address: Option<IpAddr>, grant: &CodeGrant) -> Result<AccessToken> {
         let CodeGrant { provider: name, code, code_verifier, redirect_uri, nonce } = grant;
         if [code, code_verifier, redirect_uri, nonce]
@@ -130,9 +130,11 @@ impl Providers {
         {
             return Err(Error::invalid(format!("each field of a login has 1 to {MAX_FIELD_BYTES} bytes")));
         }
+
         let spec = self.grid.catalog().providers().get(name).map(|provider| provider.spec.clone());
         let spec =
             spec.ok_or_else(|| Error::not_found(format!("there is no provider `{}`", shown_name(name))))?;
+
         let _exchange = self.exchanges.begin(address)?;
         let issuer = self.issuer(name, &spec);
         let endpoint = issuer.current().endpoints.ok_or_else(|| unreachable(name))?.token;
@@ -145,6 +147,7 @@ impl Providers {
         let form = fields.iter().fold("grant_type=authorization_code".to_owned(), |form, (field, value)| {
             format!("{form}&{field}={}", escape(value))
         });
+
         let (status, answer) =
             issuer.client.request(&endpoint, Some(form)).await.map_err(|_| unreachable(name))?;
         let text = match (answer["id_token"].as_str(), answer["error"].as_str()) {
@@ -158,6 +161,7 @@ impl Providers {
             }
             _ => return Err(unreachable(name)),
         };
+
         let token = text.parse::<AccessToken>().map_err(|error| error.within("the provider's ID token"))?;
         match self.verify(text).await? {
             (verified, _) if verified.user.provider == *name && verified.nonce.as_ref() == Some(nonce) => {

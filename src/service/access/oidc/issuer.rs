@@ -1,4 +1,5 @@
-//! The endpoints and the signing keys of a provider (OpenID Connect Discovery 1.0).
+//! Fetches and caches the endpoints and the signing keys of an identity provider (OpenID Connect Discovery
+//! 1.0).
 //!
 //! One task fetches them: at the start, at intervals, and when a token has an unknown key. While the provider
 //! is down, the last keys stay in use.
@@ -108,16 +109,22 @@ impl Client {
         loop {
             let round = self.begun.fetch_add(1, SeqCst) + 1;
             let outcome = self.fetch().await;
+
             let before = sender.borrow().clone();
             let pause = if outcome.is_ok() { REFRESH_PAUSE } else { RETRY_PAUSE };
             if let (Err(error), None) = (&outcome, &before.error) {
-                tracing::warn!(issuer = self.issuer, %error, "failed to fetch the keys of a provider; the known ones stay in use");
+                tracing::warn!(
+                    issuer = self.issuer,
+                    %error,
+                    "failed to fetch the keys of a provider; the known ones stay in use"
+                );
             }
             sender.send_replace(match outcome {
                 Ok((endpoints, keys)) => Fetched { round, endpoints, keys: keys.into(), error: None },
                 Err(error) => Fetched { round, error: Some(error), ..before },
             });
             changed.notify_one();
+
             sleep(MIN_PAUSE).await;
             tokio::select! {
                 () = sleep(pause) => {}
@@ -136,6 +143,7 @@ impl Client {
             return Err(Error::unavailable(format!("its discovery document names the issuer `{stated}`"))
                 .hint("`issuer` must be that text, including a final slash"));
         }
+
         let url =
             |member: &str| document[member].as_str().filter(|url| is_protected_url(url)).map(str::to_owned);
         let keys_url = url("jwks_uri")
@@ -144,6 +152,7 @@ impl Client {
         if !set["keys"].is_array() {
             return Err(Error::unavailable(format!("{keys_url} has no list of keys")));
         }
+
         let endpoints = url("authorization_endpoint").zip(url("token_endpoint"));
         Ok((endpoints.map(|(authorization, token)| Endpoints { authorization, token }), Key::all_in(&set)))
     }

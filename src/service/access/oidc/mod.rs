@@ -70,12 +70,14 @@ impl CachedLogin {
     /// Revokes the login unless it is still valid, and returns whether it is.
     fn review(&mut self, catalog: &Catalog, now: Timestamp) -> bool {
         let is_unchanged = || {
-            // The token is news again if an older one, which no node had seen, has been recorded since.
+            // `is_news` says that the token's claims have yet to be recorded in the catalog. That becomes
+            // true again if an older token, which no node had seen, has been recorded since.
             let is_current = |it: &&Arc<Provider>| it.spec == self.spec && !it.is_news(&self.token.user);
             let provider = catalog.providers().get(&self.token.user.provider).filter(is_current);
             provider.and_then(|provider| provider.user_of(&self.token.user)).as_ref()
                 == self.login.user().map(|user| &**user)
         };
+
         if self.token.expires_at <= now {
             self.login.revoke(expired());
         } else if self.checked < catalog.version && !is_unchanged() {
@@ -91,8 +93,14 @@ impl CachedLogin {
 
 impl Providers {
     pub(super) fn new(grid: Grid, shutdown: CancellationToken) -> Self {
-        let (issuers, logins, review_due, exchanges) = Default::default();
-        Providers { grid, shutdown, issuers, logins, review_due, exchanges }
+        Providers {
+            grid,
+            shutdown,
+            issuers: Default::default(),
+            logins: Default::default(),
+            review_due: Default::default(),
+            exchanges: Default::default(),
+        }
     }
 
     /// The login of a token that has been verified, if it is still valid.
@@ -105,17 +113,23 @@ impl Providers {
     /// Verifies a token, records its user if that is new or has changed, and caches its login.
     pub(super) async fn log_in(&self, text: &str, digest: Digest) -> Result<Arc<Login>> {
         let (token, spec) = self.verify(text).await?;
+
         let provider = || self.grid.catalog().providers().get(&token.user.provider).cloned();
         if provider().is_some_and(|provider| provider.is_news(&token.user)) {
             self.grid.change_resources(Command::RecordUser(token.user.clone())).await?;
         }
+
         let user = provider()
             .and_then(|provider| provider.user_of(&token.user))
             .filter(|user| !user.grants.is_empty());
         let user = user.ok_or_else(|| {
-            Error::new(Class::Unauthenticated, format!("the user `{}` is in no group that has grants", token.user.name))
-                .hint("an administrator lists the groups under [provider.NAME.groups]; after a change of groups, log in again")
+            let message = format!("the user `{}` is in no group that has grants", token.user.name);
+            Error::new(Class::Unauthenticated, message).hint(
+                "an administrator lists the groups under [provider.NAME.groups]; after a change of groups, \
+                 log in again",
+            )
         })?;
+
         let login = Login::new(Some(Arc::new(user)), &self.shutdown);
         self.cache(digest, CachedLogin { login, token, spec, checked: CatalogVersion::default() })
     }
@@ -130,11 +144,14 @@ impl Providers {
                     shown_name(&token.issuer)
                 ))
             })?;
+
         let spec = provider.spec.clone();
         let issuer = self.issuer(name, &provider.spec);
         if let Some(verified) = token.verify(name, &spec, &issuer.current().keys, self.grid.time_of_day())? {
             return Ok((verified, spec));
         }
+
+        // No known key has signed the token. The provider may have rotated its keys, so fetch them again.
         let fetched = issuer.refreshed().await?;
         match (token.verify(name, &spec, &fetched.keys, self.grid.time_of_day())?, fetched.error) {
             (Some(verified), _) => Ok((verified, spec)),
@@ -143,7 +160,8 @@ impl Providers {
         }
     }
 
-    /// Under the lock, so that a change of the catalog is seen either here or by the next review.
+    /// Caches a new login, and returns the valid one for its token. The catalog is read under the lock, so
+    /// that a change is seen either here or by the next review.
     fn cache(&self, digest: Digest, new: CachedLogin) -> Result<Arc<Login>> {
         let mut logins = self.logins.lock();
         let catalog = self.grid.catalog();
@@ -151,10 +169,12 @@ impl Providers {
         if logins.len() >= MAX_LOGINS {
             logins.retain(|_, cached| Arc::strong_count(&cached.login) > 1);
         }
+
         // A valid login of a concurrent request stays, or its streams could no longer be ended.
         if logins.get_mut(&digest).is_some_and(|present| !present.review(&catalog, now)) {
             logins.remove(&digest);
         }
+
         let cached = logins.entry(digest).or_insert(new);
         cached.review(&catalog, now);
         self.review_due.notify_one();
@@ -185,12 +205,14 @@ impl Providers {
         }
     }
 
-    /// Returns the time at which the next login expires.
+    /// Starts and stops the clients of providers as the catalog demands, and ends the logins that are no
+    /// longer valid. Returns the time at which the next login expires.
     fn review(&self, catalog: &Catalog) -> Option<Timestamp> {
         self.issuers.lock().retain(|name, _| catalog.providers().contains_key(name));
         let keys =
             catalog.providers().iter().map(|(name, it)| (name, self.issuer(name, &it.spec).current().keys));
         let keys = BTreeMap::from_iter(keys);
+
         let now = self.grid.time_of_day();
         let mut logins = self.logins.lock();
         logins.retain(|_, cached| {

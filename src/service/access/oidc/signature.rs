@@ -1,5 +1,7 @@
-//! The signature algorithms for `jsonwebtoken`, by ring. There are only those with public keys: with a shared
-//! secret, anyone who has the provider's public key could sign (RFC 8725, 2.1).
+//! Verifies the signatures of JSON Web Tokens with `ring`, as the cryptographic backend of `jsonwebtoken`.
+//!
+//! Only algorithms with public keys are supported. If a token could choose one with a shared secret, anyone
+//! who has the provider's public key could sign with it (RFC 8725, 2.1).
 
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind,

@@ -1,4 +1,8 @@
 //! PURE: the validation of a JSON Web Token against the keys and the definition of its provider (RFC 8725).
+//!
+//! [`Unverified::parse`] reads just enough of the token for the caller to find its identity provider.
+//! [`Unverified::verify`] then checks the signature, the issuer, the audience and the times, and extracts the
+//! user and the groups.
 
 use embergrid_api::resource::provider::ProviderSpec;
 use embergrid_catalog::UserClaims;
@@ -21,7 +25,7 @@ const MAX_NAME_BYTES: usize = 255;
 /// A public signing key of a provider.
 #[derive(Clone, Debug)]
 pub(super) struct Key {
-    /// The digest of its JSON, by which a login notices that its key was withdrawn.
+    /// The digest of its key material, by which a login notices that its key was withdrawn.
     pub(super) digest: Digest,
     id: Option<String>,
     /// The only algorithm that it is for.
@@ -46,6 +50,7 @@ impl Key {
                 key,
             })
         };
+
         set["keys"]
             .as_array()
             .into_iter()
@@ -82,6 +87,7 @@ impl<'t> Unverified<'t> {
         struct Issued {
             iss: String,
         }
+
         let header = jsonwebtoken::decode_header(text)
             .ok()
             .filter(|header| signature::is_supported(header.alg) && header.crit.is_none());
@@ -89,6 +95,7 @@ impl<'t> Unverified<'t> {
             refusal("is not signed with a public key, or its header is malformed")
                 .hint("the algorithms are RS256 to RS512, PS256 to PS512, ES256, ES384 and EdDSA")
         })?;
+
         let Issued { iss: issuer } = insecure_decode_claims(text).map_err(|_| refusal("names no issuer"))?;
         Ok(Unverified { text, algorithm: header.alg, key_id: header.kid, issuer })
     }
@@ -109,6 +116,7 @@ impl<'t> Unverified<'t> {
         validation.set_required_spec_claims(&["iss", "aud", "sub"]);
         // The library would read the machine's clock, and not cluster time.
         validation.validate_exp = false;
+
         for key in keys.iter().filter(|key| self.may_be_signed_by(key)) {
             match jsonwebtoken::decode(self.text, &key.key, &validation).map_err(|error| error.into_kind()) {
                 Ok(token) => return Claims(token.claims).check(provider, spec, key.digest, now).map(Some),
@@ -154,12 +162,14 @@ impl Claims {
         if valid_from.0 > now.0.saturating_add(CLOCK_SKEW_MS) {
             return Err(refusal("is not valid yet").hint("compare the clocks of the provider and the nodes"));
         }
+
         self.check_party(spec)?;
         let subject = self.name("sub").ok_or_else(|| lacks("sub"))?;
         // Anybody could claim an unverified address, and so act under another's name in the audit log.
         let is_unverified = spec.name_claim() == "email"
             && self.0.get("email_verified").is_some_and(|flag| flag == false || flag == "false");
-        let name = self.name(spec.name_claim()).filter(|_| !is_unverified).unwrap_or(subject);
+        let name = if is_unverified { subject } else { self.name(spec.name_claim()).unwrap_or(subject) };
+
         let user = UserClaims {
             provider: provider.to_owned(),
             issuer: spec.issuer.clone(),

@@ -2,14 +2,16 @@
 //! `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION-PART.rows`: blocks of rows, window states, marks and watermarks, each with a 4-byte length
-//!   prefix. All parts of a partition are as of one log position;
+//! - `PARTITION-PART.rows`: blocks of rows, window states and watermarks (of deliveries and of sources), each
+//!   with a 4-byte length prefix. All parts of a partition are as of one log position;
 //! - `metadata.json`: the definitions, the users, and the checksums of the other files.
 //!
-//! Outboxes are not saved, so a backup first waits for the events that are in the outboxes.
+//! A partition's outbox, which holds the events that it has yet to deliver to other partitions, is not saved.
+//! So a backup first waits for the outboxes to drain.
 //!
-//! Sources keep running. The backup has the splits that were open when it began, so a restored source misses
-//! no record; it may repeat those of a split that was opened or closed during the backup.
+//! Source connectors keep running. The backup has the splits (topic partitions, files or replication slots)
+//! that were open when it began, so a restored source misses no record; it may repeat those of a split that
+//! was opened or closed during the backup.
 
 mod read;
 mod restore;
@@ -110,6 +112,7 @@ fn next_block(file: &str, content: &mut Bytes) -> Result<Option<Block>> {
     if content.is_empty() {
         return Ok(None);
     }
+
     let encoded = content
         .split_first_chunk()
         .and_then(|(length, rest)| rest.get(..u32::from_le_bytes(*length) as usize));
@@ -152,6 +155,8 @@ impl Service {
         requests: BoxStream<'static, Result<RestoreRequest>>,
     ) -> Result<RestoreReply> {
         let mut act = caller.begin("Admin/Restore", Action::Operate, "all maps")?;
+
+        // The first request says whether only one map is restored, and under which name.
         let mut requests = stream::until(requests, caller.clone().ended()).peekable();
         let first = Pin::new(&mut requests).peek().await.and_then(|first| first.as_ref().ok());
         let target =
@@ -161,6 +166,7 @@ impl Service {
         if let Some(MapTarget { map, name }) = &target {
             act.set_subject(format!("map {} as {}", shown_name(map), shown_name(name)));
         }
+
         let restore = Restore::new(self.grid.clone(), self.limits.model_bytes, target);
         let added_users = |reply: &RestoreReply| {
             Vec::from_iter(reply.users.iter().map(|user| format!("added the user {user}")))
@@ -196,6 +202,7 @@ impl Sending {
                 }
             }
         }
+
         let data = self.file.content.split_to(self.file.content.len().min(PIECE_BYTES));
         Ok(Some((BackupPiece { file: self.file.name.clone(), data }, self)))
     }

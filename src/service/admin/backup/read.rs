@@ -1,4 +1,9 @@
-//! Takes a backup: one partition after the other, as fast as the client reads.
+//! Takes a backup of a running cluster, one file at a time and only as fast as the client reads.
+//!
+//! [`Backup::next_file`] yields the models, then the rows of one partition after the other, and last the
+//! metadata with the checksums of all other files. The rows come page by page from a snapshot at the
+//! partition's primary. Writes go on meanwhile, so each partition is consistent in itself, but is saved at
+//! its own moment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,6 +91,7 @@ impl Backup {
         if let Some(open) = &catalog.restoring {
             return Err(Error { class: Class::Conflict, ..open.refusal() });
         }
+
         let summary = Summary {
             format: FORMAT,
             id: fastrand::u64(..),
@@ -108,6 +114,7 @@ impl Backup {
             metadata: MetadataJson(catalog.metadata()),
             accounts: catalog.accounts(),
         };
+
         let models = catalog.blobs().map(|(_, blob)| (blob.digest, blob.bytes)).collect();
         await_deliveries(&grid).await;
         Ok(Backup {
@@ -137,6 +144,7 @@ impl Backup {
             let bytes = model.map_or(0, |(_, bytes)| bytes as usize);
             self.file_memory =
                 Some(self.grid.budget().reserve_accepted(MemoryOwner::Queries, self.tenant, bytes)?);
+
             let read = match model {
                 Some((digest, _)) => self.read_model(digest).await?,
                 None if self.partition.0 < self.grid.partition_count() => self.read_partition().await?,
@@ -156,6 +164,7 @@ impl Backup {
             Ok(content) => return Ok(Some(BackupFile { name: format!("{digest}.model"), content })),
             Err(error) => error,
         };
+
         let catalog = self.grid.catalog();
         let versions = catalog.blobs().filter(|(_, blob)| blob.digest == digest).map(|(version, _)| version);
         let names: Vec<_> = versions.map(|(name, version)| format!("{name}@{version}")).collect();
@@ -177,6 +186,7 @@ impl Backup {
         if self.cursor.is_some() || primary.is_some_and(|node| catalog.is_up(node)) {
             return self.read_part().await;
         }
+
         if !self.skips_lost {
             let lost = format!("partition {partition} is lost, or the nodes that have its rows are down");
             return Err(Error::unavailable(lost).hint(SKIP_LOST));
@@ -200,25 +210,29 @@ impl Backup {
         }
     }
 
+    /// Reads pages of the current partition until they fill a file, or the partition ends.
     async fn read_part(&mut self) -> Result<Option<BackupFile>> {
         let partition = self.partition;
         let mut content = Vec::new();
         let prefix = format!("{:04}-", partition.0);
         let part = self.parts;
         self.parts += 1;
+
         while self.partition == partition && content.len() < PART_BYTES {
             let BackupPage { is_first, seq, ready_series, next } = self.read_page().await?;
             if is_first {
                 // After a failover the partition begins again, and its earlier parts no longer count.
                 self.summary.files.retain(|name, _| part == 0 || !name.starts_with(&prefix));
-                (self.records, content) = (0, Vec::new());
+                self.records = 0;
+                content = Vec::new();
                 self.note_ready_series(ready_series);
             }
+
             if let Some((block, cursor)) = next {
                 let encoded = codec::encode(&block)?;
-                self.file_memory
-                    .iter()
-                    .try_for_each(|memory| memory.grow_to(content.len() + encoded.len()))?;
+                if let Some(memory) = &self.file_memory {
+                    memory.grow_to(content.len() + encoded.len())?;
+                }
                 content.extend((encoded.len() as u32).to_le_bytes());
                 content.extend_from_slice(&encoded);
                 self.records += block.rows.len() as u64;
@@ -226,11 +240,15 @@ impl Backup {
             } else {
                 self.summary.seq = self.summary.seq.max(seq);
                 self.summary.records += self.records;
-                (self.partition.0, self.parts) = (partition.0 + 1, 0);
+                self.partition.0 = partition.0 + 1;
+                self.parts = 0;
             }
         }
-        Ok((!content.is_empty())
-            .then(|| BackupFile { name: format!("{prefix}{part:06}.rows"), content: content.into() }))
+
+        if content.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(BackupFile { name: format!("{prefix}{part:06}.rows"), content: content.into() }))
     }
 
     async fn read_page(&mut self) -> Result<BackupPage> {
@@ -247,6 +265,7 @@ impl Backup {
             Error::conflict("maps, models or bindings have changed during the backup")
                 .hint("run the backup again")
         })?;
+
         self.summary.partly_erased.extend(partly_erased(&catalog));
         let json = serde_json::to_vec(&self.summary)
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
@@ -261,6 +280,7 @@ async fn await_deliveries(grid: &Grid) {
     if !grid.view().has_outboxes() {
         return;
     }
+
     let mut waiting: BTreeSet<_> = grid.partitions().filter(|one| grid.primary_of(*one).is_some()).collect();
     let drained = async {
         loop {
@@ -272,10 +292,12 @@ async fn await_deliveries(grid: &Grid) {
             tokio::time::sleep(DRAIN_PAUSE).await;
         }
     };
+
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         tracing::warn!(
             partitions = waiting.len(),
-            "failed to drain the outboxes before a backup; after a restore, the windows of other entities may lack their events"
+            "failed to drain the outboxes before a backup; after a restore, the windows of other entities \
+             may lack their events"
         );
     }
 }

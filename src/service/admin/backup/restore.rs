@@ -1,5 +1,9 @@
-//! Restores a backup, or one of its maps. Rows go to the partitions of their keys, so the cluster may have
-//! any size.
+//! Restores a backup, or one of its maps, from the files that a client streams to this node.
+//!
+//! Each file arrives in pieces, and is processed once it is complete. The metadata opens the restore in the
+//! catalog, and must come before the rows. These go to the partitions of their keys, so the cluster may have
+//! any size. The restore is closed only if as many records have arrived as the metadata counts. Otherwise it
+//! stays open, and can be repeated with the same backup.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -142,17 +146,20 @@ impl Restore {
         }
     }
 
+    /// Appends a piece to the current file. A piece of another file first ends the current one.
     async fn take(&mut self, piece: BackupPiece) -> Result<()> {
         if piece.file != self.file {
             self.end_file().await?;
             self.file = piece.file;
         }
+
         let bytes = self.buffer.len() + piece.data.len();
         if bytes > self.model_bytes.max(MAX_BYTES) {
             return Err(
                 invalid(&self.file, "is too long").hint("the size limit for a model is `server.model_bytes`")
             );
         }
+
         self.memory.grow_to(bytes)?;
         self.buffer.extend_from_slice(&piece.data);
         Ok(())
@@ -166,6 +173,7 @@ impl Restore {
                 Error::invalid("not all files of the backup have arrived").hint("run the restore again")
             );
         };
+
         let catalog = self.grid.catalog();
         let accounts =
             if restoring.fills_cluster() { accounts.missing_in(&catalog) } else { Accounts::default() };
@@ -173,6 +181,7 @@ impl Restore {
         let candidates =
             restored.filter_map(|it| Some((it.name.clone(), it.candidate.as_ref()?.to_string()))).collect();
         let users = accounts.users().cloned().collect();
+
         self.grid.propose(Command::Restore(RestoreStep::End { restoring, accounts })).await?;
         Ok(RestoreReply { users, candidates, ..self.reply })
     }
@@ -211,6 +220,8 @@ impl Restore {
             }
         };
         let commands = Vec::from_iter(steps.into_iter().map(Command::Restore));
+
+        // The first command opens the restore, so a resumed one skips it.
         let is_resumed = self.restoring(id).is_some();
         if !is_resumed {
             self.grid.try_restore(&commands, &skipped_models).await?;
@@ -221,6 +232,7 @@ impl Restore {
         for command in commands.into_iter().skip(is_resumed.into()) {
             self.grid.propose(command).await?;
         }
+
         self.open = Some(Open {
             restoring: self
                 .restoring(id)
@@ -247,6 +259,7 @@ impl Restore {
     /// would be dropped with the old generation.
     async fn raise_versions(&self, seq: Seq) -> Result<()> {
         self.grid.propose(Command::Restore(RestoreStep::RaiseVersions(seq))).await?;
+
         let catalog = self.grid.catalog();
         let wanted = || catalog.configurations().iter().map(|held| held.generation);
         let raised = async {
@@ -259,6 +272,7 @@ impl Restore {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
+
         let late = |_| {
             Error::unavailable("some partitions are not responding")
                 .hint("run the restore again when the cluster is healthy")
@@ -275,6 +289,7 @@ impl Restore {
         if open.origin.0 != origin {
             open.origin = (origin, Renumbering::new(open.seq));
         }
+
         while let Some(block) = next_block(&self.file, &mut content)? {
             open.records += block.rows.len() as u64;
             let Some(block) = open.adapt(&self.grid, block)? else { continue };
@@ -308,8 +323,10 @@ fn count_rows(grid: &Grid, block: &Block, reply: &mut RestoreReply) {
     let catalog = grid.catalog();
     let now = grid.time_of_day();
     let Some(map) = catalog.map_by_id(block.table) else { return };
+
     reply.rows += block.rows.len() as u64;
-    // A latest row that is due may only turn silent.
+    // In a latest map, which has the newest event of each entity, a row that is due may stay and only
+    // turn silent. So it is not counted as expired.
     if map.latest_of.is_none() {
         reply.expired +=
             block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now)).count() as u64;

@@ -1,4 +1,5 @@
-//! Checks the content of a backup without a cluster.
+//! Checks without a cluster that a backup could be restored: every file can be decoded, every row fits the
+//! schema of its map, and no record is missing.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,7 @@ impl Verification {
         if file == METADATA {
             return Summary::parse(&content).map(|summary| self.summary = Some(summary));
         }
+
         let summary = self.summary.as_ref().ok_or_else(|| invalid(file, "has come before the metadata"))?;
         partition_of(file)?;
         while let Some(block) = next_block(file, &mut content)? {
@@ -47,6 +49,7 @@ impl Verification {
             if block.table == MapId::WATERMARKS {
                 continue;
             }
+
             let map = summary.metadata.0.maps().get(&block.table.owner());
             let map =
                 map.ok_or_else(|| invalid(file, "has rows of a map that the backup does not define"))?;
@@ -74,6 +77,7 @@ impl Verification {
         let summary = summary.ok_or_else(|| {
             Error::invalid("the backup has another number of records than its metadata states")
         })?;
+
         let maps = summary.metadata.0.maps().values();
         let rows = maps.map(|map| (map.name.clone(), self.rows.get(&map.id).copied().unwrap_or(0))).collect();
         Ok(Contents { taken_at: summary.taken_at, rows, users: summary.accounts.users().count() })

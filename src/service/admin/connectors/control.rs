@@ -1,4 +1,8 @@
-//! List, pause, resume and reset.
+//! The handlers that list, pause, resume and reset connectors (sources and sinks).
+//!
+//! A change is a command to the catalog, which the connector's task follows. A connector that starts or is
+//! reset must first find its position in its input, and may miss what is written until then. So these calls,
+//! and an apply, wait a while for that position before they answer.
 
 use std::time::Duration;
 
@@ -60,8 +64,8 @@ impl Handle<ResetConnector> for Service {
 }
 
 impl Service {
-    /// Checks the grants for an action, and describes it for the audit log. Returns the caller if it would
-    /// make them an author.
+    /// Checks the grants for an action, and describes it for the audit log. Returns the caller's id if the
+    /// action makes the caller an author of the connector.
     pub(super) fn authorize_action(
         &self,
         cx: &mut Context,
@@ -71,6 +75,7 @@ impl Service {
         let catalog = cx.catalog.clone();
         let kind = kind_named(kind_of(&catalog, name)?)?;
         cx.check(kind.to_change(&catalog, name))?;
+
         // It takes all the grants of an apply, also those for the connection and for reading a sink's map.
         let text = kind.get(&catalog, name, self.grid.time_of_day())?.spec.to_string();
         let document = Source { place: "spec".to_owned(), text };
@@ -79,9 +84,11 @@ impl Service {
         for need in catalog.neighbour_grants(name, action) {
             cx.check(need)?;
         }
+
         cx.act.set_subject(format!("{} {}: {}", kind.name(), shown_name(name), describe(action)));
 
-        Ok(cx.caller.id().filter(|_| catalog.is_adopted_by(name, action)))
+        let is_adopted = catalog.is_adopted_by(name, action);
+        Ok(if is_adopted { cx.caller.id() } else { None })
     }
 
     /// Pauses, resumes or resets a source or a sink, and returns it. Waits up to 15 s until it has found a
@@ -99,6 +106,7 @@ impl Service {
         let command = command(cx.catalog.connector(name)?.id);
         self.grid.propose(Command::Connector(command)).await?;
         cx.act.end(None).await;
+
         self.await_positions(&[name.to_owned()]).await;
         self.observe_one(&cx.caller, &self.grid.catalog(), kind, name).await
     }
@@ -108,6 +116,7 @@ impl Service {
         let connectors = report.iter().map(|applied| &applied.resource).filter(|one| is_connector(one));
         let names: Vec<String> = connectors.map(|resource| resource.name.clone()).collect();
         self.await_positions(&names).await;
+
         let catalog = self.grid.catalog();
         for Applied { resource, changes, .. } in report.iter_mut().filter(|one| is_connector(&one.resource)) {
             if is_seeking(&catalog, &resource.name) {
@@ -125,6 +134,7 @@ impl Service {
         if self.connectors.is_none() {
             return;
         }
+
         let mut changes = self.grid.follow();
         let found = changes.wait_for(|catalog| !names.iter().any(|name| is_seeking(catalog, name)));
         // Callers report a timeout from the catalog.

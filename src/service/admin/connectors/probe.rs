@@ -1,4 +1,9 @@
-//! Probes: the checks before an apply, and the cleanup after a deletion.
+//! Probes: single requests to the external system of a connector, such as a broker or a database.
+//!
+//! Before an apply is committed, each new or changed connection, source, sink and backup schedule is tried,
+//! so that a wrong address fails the apply. After a source is deleted, a probe frees its replication slot or
+//! session. A probe runs on the node that would run the connector. That node does not have the uncommitted
+//! change, so it gets the change set and applies it to a copy of its catalog.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -78,6 +83,7 @@ impl Service {
             let start = source.spec.start.check_not_ahead(self.grid.time_of_day());
             start.map_err(|error| error.within(format!("source `{name}`")))?;
         }
+
         let Some(host) = &self.connectors else { return Ok(()) };
         let is_changed = |name: &str| before.connection(name).ok() != after.connection(name).ok();
         let mut connections = Vec::new();
@@ -88,6 +94,7 @@ impl Service {
                 connections.push((node, Probe::Connection(resource.name.clone())));
             }
         }
+
         for (name, source) in after.sources() {
             let is_same = before.sources().get(name).is_some_and(|old| old.spec == source.spec);
             if !is_same || is_changed(&source.spec.connection) {
@@ -98,12 +105,14 @@ impl Service {
                 connectors.push((after.source_node(source), Probe::Source { name: name.clone(), preview }));
             }
         }
+
         for (name, sink) in after.sinks() {
             let is_same = before.sinks().get(name).is_some_and(|old| old.spec == sink.spec);
             if !is_same || is_changed(&sink.spec.connection) {
                 connectors.push((after.sink_node(sink), Probe::Sink(name.clone())));
             }
         }
+
         for (name, schedule) in after.backup_schedules().iter().filter(|(_, schedule)| !schedule.spec.paused)
         {
             let is_same = before.backup_schedules().get(name).is_some_and(|old| old.spec == schedule.spec);
@@ -111,9 +120,11 @@ impl Service {
                 connectors.push((after.backup_node(schedule), Probe::Backup(name.clone())));
             }
         }
+
         // Connections come first, so that an error names the resource that has to be corrected.
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
+
         // The caller is authorized only for the connectors of the set, not for all users of a changed
         // connection.
         for applied in report.iter_mut().filter(|applied| is_connector(&applied.resource)) {
@@ -126,7 +137,11 @@ impl Service {
     pub(crate) async fn clean_up_source(&self, catalog: &Catalog, source: &Source) -> Result<()> {
         let connection = catalog.connection(&source.spec.connection)?;
         let has_state = matches!(**connection, ConnectionSpec::Postgres(_) | ConnectionSpec::Mqtt(_));
-        let Some(host) = self.connectors.as_ref().filter(|_| has_state) else { return Ok(()) };
+        let Some(host) = &self.connectors else { return Ok(()) };
+        if !has_state {
+            return Ok(());
+        }
+
         let probes = vec![(catalog.source_node(source), Probe::CleanUp(Arc::new(source.clone())))];
         let outcome = self.run_probes(host, None, catalog, probes).await;
         outcome.map(drop).map_err(|error| {
@@ -154,6 +169,7 @@ impl Service {
             })?;
             by_node.entry(node).or_default().push(probe);
         }
+
         let mut asked = Vec::new();
         for (node, probes) in by_node {
             asked.push(async move {
@@ -198,7 +214,8 @@ async fn run_here(
     Ok(previews.into_iter().flatten().collect())
 }
 
-/// Every failure is `invalid`: clients would retry a transient error, and take a refused login for their own.
+/// Runs one probe within its time limit. Every failure becomes `invalid`, because clients would retry a
+/// transient error, and would take a login that the external system refuses for their own.
 async fn run_one(host: Arc<dyn ConnectorHost>, catalog: Arc<Catalog>, probe: Probe) -> Result<Previews> {
     let outcome = tokio::time::timeout(PROBE_TIMEOUT, host.probe(catalog, probe.clone())).await;
     let outcome = outcome.unwrap_or_else(|_| {

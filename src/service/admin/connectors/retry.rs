@@ -1,4 +1,6 @@
-//! Retries of dead letters. They run on the connector's own node, which has its files and its sink.
+//! Handles the call that sends a connector's dead letters (the records that it has given up) again.
+//!
+//! The retry is forwarded to the node that runs the connector, because that node has its files and its sink.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +20,7 @@ use crate::{
     service::Service,
 };
 
-/// The time limit of a call, which may wait for another and then for a slow page of letters.
+/// The time limit of a call, which may wait for another retry and then for a slow page of dead letters.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Serialize, Deserialize)]
@@ -59,14 +61,16 @@ impl Handle<RetryConnector> for Service {
         let catalog = cx.catalog.clone();
         let name = &request.connector;
         let adopter = self.authorize_action(cx, name, ConnectorAction::Retry { force: request.force })?;
+
         let node = catalog.connector_node(name).ok_or_else(|| {
             Error::conflict(format!("no node can run the connector `{name}`"))
                 .hint("see `embergrid cluster status`")
         })?;
+
         let call = RunRetry { catalog: catalog.version, request, adopter };
-        let retried = match self.connectors.clone().filter(|_| node == self.grid.me()) {
-            Some(host) => call.run(self.grid.clone(), host).await?,
-            None => self.grid.call_node(node, &call, RETRY_TIMEOUT).await?,
+        let retried = match &self.connectors {
+            Some(host) if node == self.grid.me() => call.run(self.grid.clone(), host.clone()).await?,
+            _ => self.grid.call_node(node, &call, RETRY_TIMEOUT).await?,
         };
         cx.act.add_details([format!("{} sent", retried.sent)]);
         Ok(retried)

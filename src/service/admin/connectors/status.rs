@@ -1,4 +1,9 @@
-//! The live status of connectors, and their metrics.
+//! The live status of connectors (sources and sinks), and their metrics.
+//!
+//! The catalog only knows whether a connector should run. Its counts, lag and errors are in its tasks, which
+//! may run on several nodes. So a status asks every node for a [`TaskReport`] and merges them, while the
+//! metrics use only this node's reports. Dead letters, the records that a connector has given up, are counted
+//! in the map that keeps them.
 
 use std::{collections::BTreeMap, ops::Add, sync::Arc, time::Duration};
 
@@ -22,7 +27,7 @@ use crate::{access::Caller, query::size::size, service::Service};
 
 /// The time limit for a node's report, and for a count of dead letters. A status is shown without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// So few dead letters are no reason for a warning, even if there are fewer records.
+/// Up to this many dead letters cause no warning, even if they outnumber the committed records.
 const FEW_DEAD_LETTERS: u64 = 9;
 
 type Reports = BTreeMap<ConnectorId, TaskReport>;
@@ -56,6 +61,7 @@ impl Service {
         if counts.is_empty() {
             return Ok(());
         }
+
         let mut names = Vec::new();
         let mut reports = Vec::new();
         for member in catalog.members().filter(|member| member.is_up() && member.node.connectors.is_enabled) {
@@ -63,6 +69,7 @@ impl Service {
             reports.push(self.reports_of(member.node.id));
         }
         let (counts, reports) = join(join_all(counts), join_all(reports)).await;
+
         for (resource, count) in resources.iter_mut().filter(|resource| is_connector(resource)).zip(counts) {
             let id = catalog.connector(&resource.name)?.id;
             let mut status = ConnectorStatus { dead_letters: count, ..resource.status.parse()? };
@@ -76,6 +83,7 @@ impl Service {
                     )),
                 }
             }
+
             merge(&mut status, &resource.name, &tasks);
             add_placement(&mut status, catalog, &resource.name);
             if catalog
@@ -114,6 +122,7 @@ impl Service {
         let idle = TaskReport::default();
         let sources = catalog.sources().values().map(|one| (&one.connector, catalog.source_node(one)));
         let sinks = catalog.sinks().values().map(|one| (&one.connector, catalog.sink_node(one)));
+
         let mut samples = Vec::new();
         for (connector, node) in sources.chain(sinks) {
             let report = reports.get(&connector.id);
@@ -191,6 +200,7 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         status.differing += report.differing;
         status.overruns += report.overruns;
     }
+
     let tasks: Vec<_> = reports.iter().filter(|(_, report)| report.is_assigned).collect();
     let mut entities = BTreeMap::new();
     let mut is_scattered = false;
@@ -199,7 +209,9 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         if should_run(status) {
             status.nodes.push((*node).to_owned());
         }
-        task.warnings.iter().for_each(|warning| status.warn(warning.clone()));
+        for warning in &task.warnings {
+            status.warn(warning.clone());
+        }
         status.records_per_second += task.records_per_second;
         status.lag = ConnectorLag {
             records: combine(status.lag.records, task.lag.records, Add::add),
@@ -212,10 +224,13 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
             is_scattered |= *entities.entry(entity).or_insert(split) != split;
         }
     }
+
     if is_scattered {
-        let warning = "an entity arrives in several splits, so its events have no defined order: remove `order = \"split\"`, or key the topic by the entity";
+        let warning = "an entity arrives in several splits, so its events have no defined order: remove \
+                       `order = \"split\"`, or key the topic by the entity";
         status.warn(Warning::new(WarningKind::ScatteredEntity, warning));
     }
+
     // The counts begin with a node's process. Letters that were sent again or removed no longer count.
     let letters = reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>();
     if letters.min(status.dead_letters.unwrap_or(letters)) > status.records.max(FEW_DEAD_LETTERS) {
@@ -226,18 +241,24 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         );
         status.warn(Warning::new(WarningKind::DeadLetters, warning));
     }
+
     if !should_run(status) {
         return;
     }
     if let Some(error) = tasks.iter().find_map(|(_, task)| task.error.clone()) {
-        (status.state, status.error) = (ConnectorState::Retrying, Some(error));
+        status.state = ConnectorState::Retrying;
+        status.error = Some(error);
     } else if !tasks.iter().any(|(_, task)| task.is_connected) {
         status.state = ConnectorState::Starting;
     }
 }
 
+/// Combines two values with `both`, or returns the only one that is present.
 fn combine<T: Copy>(a: Option<T>, b: Option<T>, both: fn(T, T) -> T) -> Option<T> {
-    a.zip(b).map(|(a, b)| both(a, b)).or(a).or(b)
+    match (a, b) {
+        (Some(a), Some(b)) => Some(both(a, b)),
+        _ => a.or(b),
+    }
 }
 
 /// Adds the splits of a connector, and the reasons in the catalog why it does not run.
@@ -247,10 +268,11 @@ fn add_placement(status: &mut ConnectorStatus, catalog: &Catalog, name: &str) {
     if !should_run(status) {
         return;
     }
+
     if catalog.connector_node(name).is_none() {
         status.state = ConnectorState::Retrying;
-        let warning = "no node can run it: those that could are down, lead no partition, have `--no-connectors`, or lack its feature \
-             (see `embergrid cluster status`)";
+        let warning = "no node can run it: those that could are down, lead no partition, have \
+                       `--no-connectors`, or lack its feature (see `embergrid cluster status`)";
         status.warn(Warning::new(WarningKind::NoNode, warning));
     }
     if let Some(sink) = source.and_then(|source| catalog.awaited_sink(source)) {

@@ -1,4 +1,9 @@
-//! Erasures: their start, and their report of what they cannot reach.
+//! Starts an erasure, and reports the places that it cannot reach.
+//!
+//! An erasure is the job that removes a person's rows, window states and copied values from a map. It ends
+//! with a *purge*, which deletes the earlier logs and snapshots. Data may survive elsewhere, such as in the
+//! target of a sink, in the lookups of another map, or in a backup. The report derives these places from the
+//! catalog, and tells the user what to do about each.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -25,6 +30,7 @@ impl Handle<StartErasure> for Service {
         cx.act.set_subject(format!("erasure in {}", shown_name(&name)));
         self.expected_map(&name, expected)?;
         let map = self.map(&name)?.map.clone();
+
         let mut subjects = Subjects::default();
         let entity = entity.unwrap_or_else(|| map.shape().affinity().unwrap_or(KEY).to_owned());
         for (kind, values) in std::iter::once((entity, values)).chain(also) {
@@ -34,6 +40,7 @@ impl Handle<StartErasure> for Service {
                 &values,
             )?;
         }
+
         check_stopped_sinks(&cx.catalog, &cx.caller)?;
         cx.act.add_details([counted(subjects.tags.len() as u64, "value")]);
         self.start_job(cx, NewJob::new(&name, subjects.into(), self.grid.time_of_day())).await
@@ -44,7 +51,8 @@ fn stopped_sinks(catalog: &Catalog) -> impl Iterator<Item = (&String, &Arc<Sink>
     catalog.sinks().iter().filter(|(_, sink)| sink.connector.state != RunState::Running)
 }
 
-/// The purge takes the backlog of every stopped sink, so the caller must be allowed to reset each of them.
+/// Fails unless the caller may reset every stopped sink, because the purge deletes the log entries that those
+/// sinks have yet to read.
 fn check_stopped_sinks(catalog: &Catalog, caller: &Caller) -> Result<()> {
     if caller.may(Action::Operate)
         || stopped_sinks(catalog).all(|(_, sink)| caller.may(Action::Define(&sink.spec.map)))
@@ -63,6 +71,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog
     if !caller.may(Action::Read(&job.map_name)) {
         return Some(Erasure::default());
     }
+
     let mut places = Places { catalog, caller, found: Vec::new() };
     if let Some(map) = catalog.maps().find(|map| map.id == job.map) {
         places.add_windows(map, subjects);
@@ -72,6 +81,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog
         places.add_latest(map, subjects);
         places.add_records(map, job);
     }
+
     let note =
         "literals in definitions stay, such as a block list in a rule, and so do errors in the nodes' logs";
     places.add(UnreachedKind::Texts, None, note.into());
@@ -80,6 +90,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog
         None,
         "earlier backups and exports keep everything: erase again after a restore".into(),
     );
+
     Some(Erasure {
         entities: subjects.kinds.iter().cloned().collect(),
         counts: Some(*counts),
@@ -107,7 +118,7 @@ impl Places<'_> {
 
     fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
         let is_erased = |name: &str| subjects.kinds.contains(name);
-        let own = map.shape().affinity().filter(|_| map.rolling.is_some());
+        let own = if map.rolling.is_some() { map.shape().affinity() } else { None };
         let mut others = BTreeSet::from_iter(own);
         let mut namesakes = BTreeSet::new();
         for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
@@ -116,20 +127,27 @@ impl Places<'_> {
                 namesakes.extend(windows.entity_names());
             }
         }
+
         for &name in others.union(&namesakes).filter(|name| !is_erased(name)) {
             let note = match namesakes.contains(name) {
                 true => format!(
-                    "rows that name the person as `{name}` stay, and a rebuild counts them: erase that `{name}` too"
+                    "rows that name the person as `{name}` stay, and a rebuild counts them: erase that \
+                     `{name}` too"
                 ),
                 false => format!(
-                    "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the person, erase that `{name}` too"
+                    "the windows of `{name}` keep their keys, numbers and hashes: if a key identifies the \
+                     person, erase that `{name}` too"
                 ),
             };
             self.add(UnreachedKind::Windows, Some(name), note);
         }
-        if let Some(own) = own.filter(|_| subjects.may_leave_values(map.shape())) {
+
+        if let Some(own) = own
+            && subjects.may_leave_values(map.shape())
+        {
             let note = format!(
-                "`first`, `last` and `sequence` keep numbers of `{own}`, and values from before a row had the entity: erase by `{own}` too"
+                "`first`, `last` and `sequence` keep numbers of `{own}`, and values from before a row had \
+                 the entity: erase by `{own}` too"
             );
             self.add(UnreachedKind::UntracedValues, Some(own), note);
         }
@@ -164,10 +182,12 @@ impl Places<'_> {
                 UnreachedKind::Source,
                 Some(name),
                 format!(
-                    "the upstream of the source `{name}` keeps its records, and a reset or a resync can read them again"
+                    "the upstream of the source `{name}` keeps its records, and a reset or a resync can \
+                     read them again"
                 ),
             );
         }
+
         for other in catalog.maps().filter(|other| letters.contains(&other.id)) {
             self.add_map(
                 UnreachedKind::DeadLetters,
@@ -177,7 +197,8 @@ impl Places<'_> {
         }
     }
 
-    /// Retired lookups count, because their columns stay.
+    /// Adds the maps that copy columns from this one by a lookup. Retired lookups count, because their
+    /// columns stay.
     fn add_lookups(&mut self, map: &Map) {
         for other in self.catalog.maps() {
             let mut lookups = other.enrichment.sections.iter().filter_map(Section::lookup);
@@ -191,7 +212,8 @@ impl Places<'_> {
         }
     }
 
-    /// A latest row is found by its entity, or by the row of its event. Its own copies are beyond reach like
+    /// Adds the parent's latest map, which has the newest event of each entity. The erasure finds such a row
+    /// only by its entity, or by the row of its event. Its copies in sinks and lookups are beyond reach, like
     /// those of the parent's rows.
     fn add_latest(&mut self, parent: &Map, subjects: &Subjects) {
         let catalog = self.catalog;
@@ -202,6 +224,7 @@ impl Places<'_> {
                 "keeps the newest event of each other entity, even if that row was removed or has expired";
             self.add_map(UnreachedKind::UntracedValues, map, holds);
         }
+
         if self.caller.may(Action::Describe(&map.name)) {
             self.add_connectors(map);
         } else if catalog.sinks().values().any(|sink| sink.connector.map == map.id) {
@@ -217,11 +240,13 @@ impl Places<'_> {
             catalog.bindings_of(map.id).filter(|binding| catalog.has_reference_from_rows(&binding.name))
         {
             let note = format!(
-                "the drift reference of the binding `{}` keeps frequent categories: take it again, and erase again",
+                "the drift reference of the binding `{}` keeps frequent categories: take it again, and \
+                 erase again",
                 binding.name
             );
             self.add(UnreachedKind::DriftReference, Some(&binding.name), note);
         }
+
         let ended_in_time = |job: &embergrid_catalog::Job| {
             erasure.stage != embergrid_catalog::JobStage::Purge && job.state.is_over()
         };
@@ -229,7 +254,8 @@ impl Places<'_> {
             catalog.jobs().filter(|job| job.map == map.id && job.may_quote_rows() && !ended_in_time(job))
         {
             let note = format!(
-                "job {} has not ended before the purge, and its SQL, its errors or its position may quote a value: erase again after its end",
+                "job {} has not ended before the purge, and its SQL, its errors or its position may quote \
+                 a value: erase again after its end",
                 job.id
             );
             self.add(UnreachedKind::Job, Some(&job.id.to_string()), note);

@@ -1,4 +1,9 @@
-//! Jobs: how they are started, controlled and described.
+//! The handlers that start, control and describe jobs.
+//!
+//! A job is a long computation over the stored rows of a map, such as scoring or updating them. It is
+//! recorded in the catalog, and runs on the nodes that hold the rows. So the handlers here only validate a
+//! request and propose the change. A description hides what a job tells about rows from a caller who may not
+//! read them.
 //!
 //! [`erasure`], [`rebuild`] and [`verification`] start the jobs that need preparation. [`tally`] collects the
 //! exact counts of a paused update.
@@ -45,6 +50,7 @@ impl Handle<StartScoring> for Service {
         let now = self.grid.time_of_day();
         cx.act.add_details(detail::job_request(&cx.catalog, &map, None, condition.as_deref(), now));
         cx.act.add_details(include_decided.then(|| "includes decided rows".to_owned()));
+
         let task = JobTask::Score { binding, includes_decided: include_decided };
         self.start_job(cx, NewJob { condition, ..NewJob::new(&map, task, now) }).await
     }
@@ -55,6 +61,7 @@ impl Handle<StartBackfill> for Service {
         let StartBackfill { map, recompute, expected } = request;
         let task = if recompute { "recompute" } else { "backfill" };
         cx.act.set_subject(format!("{task} of {}", shown_name(&map)));
+
         let id = self.expected_map(&map, expected)?;
         let catalog = self.grid.catalog();
         // A request without features joins the backfill that is under way.
@@ -76,10 +83,12 @@ impl Handle<StartUpdate> for Service {
                 r#"an update job takes either `"where": "CONDITION"` or `"all": true`"#,
             ));
         }
+
         let now = self.grid.time_of_day();
         cx.act.add_details(detail::job_request(&cx.catalog, &map, Some(&update), condition.as_deref(), now));
         cx.act.add_details(decide_again.then(|| "decides again".to_owned()));
         cx.act.add_details(correct.then(|| "corrects events".to_owned()));
+
         let mode = match (decide_again, correct) {
             (false, false) => UpdateMode::Plain,
             (true, false) => UpdateMode::DecideAgain,
@@ -88,11 +97,15 @@ impl Handle<StartUpdate> for Service {
                 return Err(Error::invalid("a correction keeps decisions, so it cannot have `decide_again`"));
             }
         };
+
         let id = self.expected_map(&map, expected)?;
         let is_repeated = request_id.is_some() && cx.catalog.jobs().any(|job| job.request_id == request_id);
-        if let Some(condition) = condition.as_deref().filter(|_| !is_repeated) {
+        if let Some(condition) = condition.as_deref()
+            && !is_repeated
+        {
             self.try_condition(&cx.caller, id, condition).await?;
         }
+
         let at = self.grid.cluster_time().known()?;
         UpdatePlan::compile(self.grid.catalog().map(&map)?, &update, mode, condition.as_deref(), at)?;
         let task = JobTask::Update { update, mode };
@@ -167,12 +180,14 @@ impl Service {
         for action in new.task.actions(&new.map, new.condition.is_some()) {
             cx.check(Need::Direct(action))?;
         }
+
         let map = self.grid.catalog().map(&new.map)?.clone();
         RowFilter::compile_at(&map, new.condition.as_deref(), new.at)?;
         let new = NewJob { rows: size::size(&self.grid, map.id).await?, by: cx.caller.id(), ..new };
         let Response::Job { id, .. } = self.grid.propose(Command::StartJob(new)).await? else {
             return Err(Error::internal("the control group has not answered with a job"));
         };
+
         cx.act.add_details(detail::job(&self.grid.catalog(), id));
         self.conclude(id, cx).await
     }
@@ -189,18 +204,23 @@ impl Service {
         let mut job = job.clone();
         job.tally = tally::of_paused_update(&self.grid, &job).await.unwrap_or(job.tally);
         let user = job.owner.and_then(|id| Some(self.grid.catalog().user_by_id(id)?.name.clone()));
+
         // The last stage of an erasure visits no rows, so it shows those that the first has removed.
-        if let Some(removed) = job
-            .erasure()
-            .filter(|_| job.stage == embergrid_catalog::JobStage::Purge)
-            .map(|erasure| erasure.counts.rows)
+        if job.stage == embergrid_catalog::JobStage::Purge
+            && let Some(erasure) = job.erasure()
         {
-            (job.tally.done, job.rows) = (removed, removed);
+            let removed = erasure.counts.rows;
+            job.tally.done = removed;
+            job.rows = removed;
         }
+
         let catalog = self.grid.catalog();
-        if let Some(source) = catalog.awaited_source(&job).filter(|_| job.state == JobState::Running) {
+        if let Some(source) = catalog.awaited_source(&job)
+            && job.state == JobState::Running
+        {
             job.reason = Some(waiting_reason(&source.connector));
         }
+
         let erasure = erasure::report(&catalog, caller, &job);
         Job {
             user,
@@ -218,7 +238,7 @@ fn row_update(caller: &Caller, request: &StartUpdate) -> Result<RowUpdate> {
         (None, Some(processor), argument) => {
             let text = argument.as_ref().map_or("", |json| json.get());
             check_argument(text)?;
-            // One spelling, so that the catalog recognizes a repeated job.
+            // The JSON is normalized, so that the catalog recognizes a repeated job.
             let argument = text.parse().map_or_else(|_| text.to_owned(), |json: Value| json.to_string());
             Ok(RowUpdate::Invoke(Invocation { processor, argument, user: caller.id() }.into()))
         }
@@ -231,12 +251,13 @@ fn waiting_reason(Connector { name, state, .. }: &Connector) -> String {
     match state {
         RunState::Running => format!("it waits until the source `{name}` has read its table"),
         RunState::Paused | RunState::Failed(_) => format!(
-            "it waits until the source `{name}` has read its table, but that source has stopped: see `embergrid connector show {name}`"
+            "it waits until the source `{name}` has read its table, but that source has stopped: see \
+             `embergrid connector show {name}`"
         ),
     }
 }
 
-/// Omits information about rows for a caller who may not read them.
+/// Describes a job, and omits information about rows for a caller who may not read them.
 fn description(job: &embergrid_catalog::Job, may_read: bool, now: Timestamp) -> Job {
     let count = |rows: u64| may_read.then_some(rows);
     // The error may quote a row.
@@ -246,7 +267,7 @@ fn description(job: &embergrid_catalog::Job, may_read: bool, now: Timestamp) -> 
         map: job.map_name.clone(),
         started_by: job.started_by.clone(),
         stage: (job.stages.len() > 1).then(|| job.stage.name().to_owned()),
-        condition: job.condition.clone().filter(|_| may_read),
+        condition: if may_read { job.condition.clone() } else { None },
         state: job.state,
         total: count(job.total()),
         done: count((job.tally.done + job.tally.refused).saturating_sub(job.refused())),
@@ -255,7 +276,7 @@ fn description(job: &embergrid_catalog::Job, may_read: bool, now: Timestamp) -> 
         uncounted_rows: count(job.tally.uncounted).filter(|rows| *rows > 0),
         seconds: job.ran_ms(now) as f64 / 1e3,
         reason: job.reason.clone().or(paused.map(str::to_owned)),
-        refusal: job.refusal.clone().filter(|_| may_read),
+        refusal: if may_read { job.refusal.clone() } else { None },
         ..task(job.task.clone(), may_read)
     }
 }

@@ -1,4 +1,8 @@
-//! The start of a rebuild: from the names of entities to their window states.
+//! Starts a rebuild: the job that computes window states again from the stored rows.
+//!
+//! A window state summarizes the events of one entity, such as a card, for its rolling features. The request
+//! names a kind of entity and some of its values, or neither for all. This file resolves them to the ids and
+//! keys of window states, and refuses a rebuild that would miss expired rows.
 
 use embergrid_api::{admin::StartRebuild, report::job::Job};
 use embergrid_catalog::{JobTask, NewJob, RebuildScope};
@@ -17,6 +21,7 @@ impl Handle<StartRebuild> for Service {
         cx.act.add_details(request.entity.as_ref().map(|name| format!("entity {}", shown_name(name))));
         cx.act.add_details((!request.values.is_empty()).then(|| format!("{} values", request.values.len())));
         cx.act.add_details(request.force.then(|| "forced".to_owned()));
+
         self.expected_map(&request.map, request.expected)?;
         let task = task(&*self.map(&request.map)?, &request)?;
         self.start_job(cx, NewJob::new(&request.map, task, self.grid.time_of_day())).await
@@ -29,23 +34,28 @@ fn task(view: &MapView, StartRebuild { entity, values, force, .. }: &StartRebuil
             format!("a rebuild takes up to {} values, not {}", RebuildScope::MAX_ENTITIES, values.len());
         return Err(Error::invalid(message).hint("name none, to rebuild all"));
     }
+
     let (own, mut kinds) = window_states_by_entity(view)?;
     let name = entity.as_deref().unwrap_or(own);
     if entity.is_some() || !values.is_empty() {
         kinds = [(name, window_states_of(view, name)?)].into();
     }
-    kinds.values_mut().for_each(|ids| ids.retain(|id| reach_ms(view, *id) > 0));
+    for ids in kinds.values_mut() {
+        ids.retain(|id| reach_ms(view, *id) > 0);
+    }
     kinds.retain(|_, ids| !ids.is_empty());
     let ids = Vec::from_iter(kinds.values().flatten().copied());
     let Some(longest_ms) = ids.iter().map(|id| reach_ms(view, *id)).max() else {
         let message = format!("the map `{}` has no features of the entity `{name}`", view.map.name);
         return Err(Error::invalid(message).hint("name an entity that has some, with `--entity`"));
     };
+
     let keys: Vec<_> =
         values.iter().map(|value| parse_entity_key(view, name, value)).collect::<Result<_>>()?;
     if !force {
         check_expiry(view, longest_ms)?;
     }
+
     let entities = kinds.into_keys().map(str::to_owned).collect();
     Ok(JobTask::Rebuild { entities, scope: RebuildScope::new(ids, &keys), force: *force })
 }
@@ -54,14 +64,19 @@ fn reach_ms(view: &MapView, id: MapId) -> u64 {
     view.plans().find(|(of, _)| *of == id).map_or(0, |(_, plan)| plan.layout.reach_ms().unsigned_abs())
 }
 
-/// Refuses what the present settings show. The partitions know of other rows that have expired.
+/// Refuses a rebuild if the map's present settings let rows expire while windows still count them. Only the
+/// partitions know whether other rows have expired.
 fn check_expiry(view: &MapView, reach_ms: u64) -> Result<()> {
     let settings = [("ttl", view.map.expiry.ttl_ms), ("max_idle", view.map.expiry.max_idle_ms)];
     let Some((setting, _)) = settings.into_iter().find(|(_, ms)| ms.is_some_and(|ms| ms <= reach_ms)) else {
         return Ok(());
     };
-    Err(Error::conflict(format!(
-        "rows of `{}` may have expired that its windows count: its `{setting}` does not exceed the longest window plus the lateness",
+
+    let message = format!(
+        "rows of `{}` may have expired that its windows count: its `{setting}` does not exceed the longest \
+         window plus the lateness",
         view.map.name
-    )).hint(format!("`embergrid job rebuild {} --force` rebuilds the windows without them", view.map.name)))
+    );
+    let hint = format!("`embergrid job rebuild {} --force` rebuilds the windows without them", view.map.name);
+    Err(Error::conflict(message).hint(hint))
 }

@@ -1,4 +1,7 @@
-//! The exact counts of a paused update job. The catalog has only those of its finished partitions.
+//! Collects the exact row counts of a paused update job, to show them or to keep them when it is cancelled.
+//!
+//! The catalog has only the counts of the partitions that have finished, so the primaries of the others are
+//! asked for theirs.
 
 use embergrid_api::report::job::JobState;
 use embergrid_catalog::{Job, JobTally};
@@ -23,13 +26,21 @@ impl PartitionRequest for TallyOf {
     }
 }
 
-/// Adds the positions in the unfinished partitions. None for any other job, and if a partition does not
-/// answer: the job must still be shown and cancelled then.
+/// The job's counts, including those of its unfinished partitions. Returns `None` for a job that is no paused
+/// update, and also if a partition does not answer, because it must still be possible to show and cancel the
+/// job.
 pub(crate) async fn of_paused_update(grid: &Grid, job: &Job) -> Option<JobTally> {
-    let mut tally = (job.is_update() && job.state == JobState::Paused).then_some(job.tally)?;
+    if !job.is_update() || job.state != JobState::Paused {
+        return None;
+    }
+
+    let mut tally = job.tally;
     let unfinished: Vec<_> = grid.partitions().filter(|partition| !job.is_finished(*partition)).collect();
     let gathered = gather(grid, &TallyOf(job.id), unfinished, |_, part| tally += part).await;
-    gathered.inspect_err(|error| tracing::warn!(job = %job.id, %error, "the counts of a job omit its unfinished partitions")).ok()?;
+    if let Err(error) = gathered {
+        tracing::warn!(job = %job.id, %error, "the counts of a job omit its unfinished partitions");
+        return None;
+    }
     Some(tally)
 }
 

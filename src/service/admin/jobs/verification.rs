@@ -1,4 +1,8 @@
-//! Verifications: their start, and their report.
+//! Starts a verification, and builds its report.
+//!
+//! A verification is the job that computes a sample of a map's features again from the stored rows, and
+//! compares them with the stored features and the live window states. A feature fails if the share of
+//! differences exceeds the map's `max_share`.
 
 use std::collections::BTreeSet;
 

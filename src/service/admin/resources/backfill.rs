@@ -1,5 +1,8 @@
-//! What an apply means for the stored rows of a map: backfills of added features, and conversions between the
-//! two kinds of map.
+//! The steps of an apply that concern the stored rows of a map.
+//!
+//! Added rolling features need a *backfill*, the job that computes them for the existing rows. A change may
+//! also convert a state map, whose rows every write replaces, into an event map, whose rows the first write
+//! fixes, or the reverse.
 
 use embergrid_api::resource::{Spec, map::MapSpec};
 use embergrid_catalog::{Catalog, ChangeSet};

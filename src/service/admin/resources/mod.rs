@@ -1,4 +1,9 @@
-//! Apply, get, list and delete, for all kinds of resources.
+//! Apply, get, list and delete, for all kinds of resources: the objects that users define, such as maps,
+//! bindings and connectors.
+//!
+//! An apply is optimistic. Its documents become a [`ChangeSet`], which is first *previewed* on a copy of the
+//! catalog and checked there. The set is then proposed with the versions of the resources that the preview
+//! has seen. If another request has changed one of them meanwhile, the apply starts over.
 //!
 //! Before an apply changes a map, [`backfill`] works out what that means for the stored rows, and [`trial`]
 //! tries the new definitions on them.
@@ -86,6 +91,7 @@ impl Handle<Delete> for Service {
         cx.check(kind.to_change(&catalog, &name))?;
         cx.act.set_subject(subject(kind, &name));
         cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
+
         // The grant may depend on the stored resource, so one that this node does not know must not reach the
         // leader.
         kind.get(&catalog, &name, self.grid.time_of_day())?;
@@ -94,11 +100,14 @@ impl Handle<Delete> for Service {
             // The deletion itself reports an error.
             leftovers.extend(rollbacks_lost_by_deletion(&catalog, &name).unwrap_or_default());
         }
+
         self.grid.change_resources(Command::delete(kind.name(), &name)).await?;
         cx.act.add_details(leftovers.clone());
         // The resource is gone, even if a source's replication slot or session cannot be removed.
         cx.act.end(None).await;
-        if let Some(source) = catalog.sources().get(&name).filter(|_| kind.name() == SourceSpec::KIND) {
+        if let Some(source) = catalog.sources().get(&name)
+            && kind.name() == SourceSpec::KIND
+        {
             self.clean_up_source(&catalog, source).boxed().await?;
         }
         Ok(Leftovers { leftovers })
@@ -146,6 +155,7 @@ impl Service {
     ) -> Result<Option<Vec<Applied>>> {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
+
         let catalog = before.clone();
         let now = self.grid.time_of_day();
         set.at = now;
@@ -167,6 +177,7 @@ impl Service {
             Ok((report, after, set))
         });
         let (mut report, after, mut set) = preview.await?;
+
         self.check_footprint(&before, &after)?;
         self.check_conversions(&set, &before, &after).await?;
         for (act, applied) in acts.iter_mut().zip(&report) {
@@ -174,6 +185,7 @@ impl Service {
             act.set_details(detail::applied(&after, applied));
             act.add_details(set.force.then(|| "forced".to_owned()));
         }
+
         self.check_connectors(caller, &set, &before, &after, dry_run, &mut report).boxed().await?;
         self.check_providers(&after, &mut report).boxed().await;
         self.warn_of_slow_models(&after, &mut report);
@@ -182,16 +194,19 @@ impl Service {
         if dry_run {
             return Ok(Some(report));
         }
+
         let outcomes = match self.grid.change_resources(Command::Apply(set)).await? {
             Response::Applied(outcomes) => outcomes,
             Response::Outdated => return Ok(None),
             _ => return Err(Error::internal("unexpected kind of reply to an apply")),
         };
+
         // An outcome also depends on resources outside the set, such as the alias that a binding follows.
         for ((applied, outcome), token) in report.iter_mut().zip(outcomes).zip(tokens) {
             applied.outcome = outcome;
-            applied.token = token.filter(|_| outcome == Outcome::Created);
+            applied.token = if outcome == Outcome::Created { token } else { None };
         }
+
         self.await_applied_connectors(&mut report).await;
         Ok(Some(report))
     }

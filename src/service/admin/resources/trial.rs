@@ -1,5 +1,8 @@
-//! The trial of features, entities and lookup keys before they are added. One that fails on a row refuses the
-//! write of that row.
+//! Tries new rolling features, entities and lookup keys on stored rows, before an apply adds them to a map.
+//!
+//! An expression that fails on a row makes the write of that row fail, so a bad definition could block a
+//! map's writers. [`check`] therefore sends the new definitions to every primary, which evaluates them on a
+//! few of its rows and stores nothing. The first failure refuses the apply.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -65,18 +68,23 @@ pub(crate) async fn check(
     map: &Map,
 ) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
-    map.shape().own_plan()?.iter().try_for_each(Plan::check_window_state_bytes)?;
+    if let Some(plan) = &map.shape().own_plan()? {
+        plan.check_window_state_bytes()?;
+    }
     for windows in map.enrichment.windows() {
         map.shape().section_plan(windows)?.check_window_state_bytes()?;
     }
+
     let Some(before) = before else { return Ok(()) };
     let added = map.features_added(Some(before));
     let sections = added_sections(before, map, &added);
     if added.is_empty() && sections.is_empty() {
         return Ok(());
     }
+
     // The outcome of the trial and of the backfill tells about the rows.
     caller.check(APPLY, Action::Read(&map.name))?;
+
     let rolling =
         map.rolling.as_ref().map(|own| Rolling { features: among(own.active(), &added), ..own.clone() });
     let enrichment = Enrichment { sections, labels: map.enrichment.labels.clone(), ..Enrichment::default() };
@@ -138,6 +146,7 @@ impl Trial {
             rolling,
             enrichment: &self.enrichment,
         };
+
         // Keys are only evaluated, so a plain map stands in for those that are looked up.
         let plain = |name: &str| {
             let key = self.looked_up.get(name).copied().flatten();
@@ -190,6 +199,7 @@ impl Probe {
         if let Some(plan) = &self.plan {
             plan.event(source, Timestamp(0), false, &mut drop)?;
         }
+
         let Some(enricher) = &self.enricher else { return Ok(()) };
         for section in enricher.active() {
             section.key(source)?;

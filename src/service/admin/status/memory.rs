@@ -1,4 +1,5 @@
-//! The bytes of each map's rows and window states, added up over the nodes that lead its partitions.
+//! Adds up the memory of each map for the cluster's status: the bytes of its rows and window states. Each
+//! node reports only the partitions whose primary it is, so that backups are not counted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,8 +29,10 @@ pub(crate) async fn of_maps(grid: &Grid) -> BTreeMap<MapId, MapUsage> {
     for node in grid.others() {
         asked.spawn(ask(grid.clone(), node));
     }
+
     let mut maps = led(grid);
     while let Some(answer) = asked.join_next().await {
+        // A node whose task or call has failed is left out.
         for (map, usage) in answer.into_iter().flatten().flatten() {
             *maps.entry(map).or_default() += usage;
         }
@@ -41,6 +44,7 @@ async fn ask(grid: Grid, node: NodeId) -> Result<BTreeMap<MapId, MapUsage>> {
     grid.call_node(node, &MapBytes, TIMEOUT).await
 }
 
+/// The usage of each map in the partitions that this node leads.
 fn led(grid: &Grid) -> BTreeMap<MapId, MapUsage> {
     let view = grid.view();
     view.maps.keys().filter_map(|map| Some((*map, grid.usage(*map).ok()?))).collect()

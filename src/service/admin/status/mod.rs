@@ -1,4 +1,8 @@
-//! The status of the cluster.
+//! Builds the status of the cluster, as `embergrid cluster status` shows it.
+//!
+//! Most of it comes from the catalog and from this node's view of the cluster's health. The memory of maps
+//! and the progress of replication are requested from the other nodes, and left out where those do not answer
+//! in time.
 //!
 //! [`memory`] adds up the bytes of each map, and [`rates`] the recent traffic, over all nodes.
 
@@ -31,12 +35,15 @@ impl Handle<Status> for Service {
     async fn handle(&self, cx: &mut Context, Status { partitions }: Status) -> Result<ClusterStatus> {
         let mut status = status(&cx.catalog, &self.grid.health(), self.grid.leader(), partitions);
         status.answered_by = self.grid.me().to_string();
+
         let maps = memory::of_maps(&self.grid).await;
         add_memory(&mut status, &cx.catalog, &self.grid.memory(), &maps);
+
         let models = self.grid.unavailable_models().into_iter();
         status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
         status.foreign_seed = self.grid.net().and_then(|net| net.foreign_seed());
         add_clocks(&mut status, &cx.catalog, &self.grid);
+
         if partitions || self.grid.view().has_outboxes() {
             let accounts = replication::progress(&self.grid).await;
             status.backlog = backlog(&accounts);
@@ -58,7 +65,6 @@ fn status(
     let (voters, voters_up) = health.votes();
     ClusterStatus {
         voters: voters as u32,
-
         voters_up: voters_up as u32,
         critical_zones: health.critical_zones(catalog).into_iter().map(str::to_owned).collect(),
         backup_count: catalog.backup_count.into(),
@@ -149,6 +155,7 @@ fn add_memory(
             headroom: memory.headroom.name().to_owned(),
         });
     }
+
     let map = |map: &Arc<Map>| {
         let embergrid_telemetry::MapUsage { row_bytes, entities, window_state_bytes, is_full, .. } =
             maps.get(&map.id).copied().unwrap_or_default();
@@ -175,7 +182,8 @@ fn add_clocks(status: &mut ClusterStatus, catalog: &Catalog, grid: &Grid) {
     let clocks = grid.clocks();
     let health = grid.health();
     for (member, node) in catalog.members().zip(&mut status.nodes) {
-        let clock = clocks.get(&member.node.id).filter(|_| health.node(member.node.id).is_up());
+        let is_up = health.node(member.node.id).is_up();
+        let clock = if is_up { clocks.get(&member.node.id) } else { None };
         node.clock = clock.map(|clock| NodeClock {
             skew_ms: clock.skew_ms,
             wrong: clock.wrong_by_ms().is_some(),
@@ -215,7 +223,6 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
         eligible: names(&held.eligible),
         generation: held.generation.0,
         successor: held.successor_node().map(|node| unique_name(catalog, node)),
-
         shared_zone: catalog.shared_zone(held).map(str::to_owned),
         diverged: diverged.map(|former| unique_name(catalog, former.node)).collect(),
         ..PartitionStatus::default()
@@ -232,7 +239,8 @@ fn add_accounts(status: &mut ClusterStatus, catalog: &Catalog, accounts: &BTreeM
     for (number, partition) in (0..).zip(&mut status.partitions.each) {
         let Some(account) = accounts.get(&PartitionId(number)) else { continue };
         partition.position = Some(account.position.to_string());
-        (partition.rows, partition.differs) = (Some(account.rows), Some(account.differs));
+        partition.rows = Some(account.rows);
+        partition.differs = Some(account.differs);
         partition.replicas = Some(account.others.iter().map(replica).collect());
     }
 }

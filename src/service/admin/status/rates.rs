@@ -45,6 +45,7 @@ impl RecentTraffic {
         let start_us = grid.mono_us();
         let mut recorded = 0;
         let mut before = grid.metrics().traffic();
+
         loop {
             ticks.tick().await;
             // After a stall, the increase is spread over the seconds that have passed.
@@ -52,14 +53,14 @@ impl RecentTraffic {
             if passed > 0 {
                 let totals = grid.metrics().traffic();
                 let mut seconds = self.0.lock();
-                totals
-                    .since(&before)
-                    .split(passed)
-                    .take(KEPT_SECONDS)
-                    .for_each(|second| seconds.push_front(second));
+                for second in totals.since(&before).split(passed).take(KEPT_SECONDS) {
+                    seconds.push_front(second);
+                }
                 seconds.truncate(KEPT_SECONDS);
-                (recorded, before) = (recorded + passed, totals);
+                recorded += passed;
+                before = totals;
             }
+
             let catalog = grid.catalog();
             grid.metrics().retain_maps(|map| catalog.map_by_id(map).is_some() || !catalog.has_named(map));
         }
@@ -82,6 +83,7 @@ impl Handle<GetRates> for Service {
             return Err(Error::invalid(format!("`seconds` must be from 1 to {KEPT_SECONDS}, not {seconds}"))
                 .hint("Prometheus keeps longer time series from /metrics"));
         }
+
         let own = async { Ok(self.traffic.newest(seconds)) };
         let (by_node, warnings) = self.grid.gather(&GetTraffic(seconds), REPORT_TIMEOUT, own).await;
         let by_node = Vec::from_iter(by_node.into_iter().map(|(_, traffic)| traffic));
@@ -92,7 +94,8 @@ impl Handle<GetRates> for Service {
     }
 }
 
-/// Adds the seconds of equal age, in a cluster of so many nodes.
+/// Adds up the nodes' seconds of equal age, oldest first. A second is partial if fewer than `nodes` have
+/// reported it.
 fn add_up(by_node: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<SecondOfTraffic> {
     let second = |age: usize| {
         let parts = by_node.iter().filter_map(|traffic| traffic.get(age));

@@ -1,4 +1,7 @@
-//! Backtests: the start of their jobs, and their reports.
+//! The admin calls for backtests, which compare a binding's stable revision with a candidate on stored rows.
+//!
+//! A backtest runs as a job. One call checks the request and starts the job; the other waits for the job to
+//! stop, and returns its report.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,6 +33,7 @@ impl Handle<admin::Backtest> for Service {
             Some(source) => cx.caller.check_candidate(stable, &source)?,
             None => None,
         };
+
         let task = JobTask::Backtest {
             binding: stable.name.clone(),
             request: Json::of(&request).to_string(),
@@ -37,6 +41,7 @@ impl Handle<admin::Backtest> for Service {
             other_model,
             home: PartitionId(fastrand::u16(..catalog.partition_count)),
         };
+
         cx.act.add_details(detail::job_request(
             &catalog,
             &stable.spec.map,
@@ -46,6 +51,7 @@ impl Handle<admin::Backtest> for Service {
         ));
         cx.act.add_details(request.model.and_then(|model| detail::model(&catalog, &model)));
         cx.act.add_details(request.file.map(|file| format!("file {}", Digest::of(file.as_bytes()))));
+
         self.start_job(
             cx,
             NewJob { condition: request.condition, ..NewJob::new(&stable.spec.map, task, now) },
@@ -70,6 +76,7 @@ impl Handle<BacktestReport> for Service {
         if !cx.catalog.job(id)?.is_backtest() {
             return Err(Error::invalid(format!("job {id} is no backtest, and has no report")));
         }
+
         let has_stopped = |now: &Arc<Catalog>| !now.job(id).is_ok_and(|job| job.state == JobState::Running);
         let stopped = async {
             catalogs.wait_for(has_stopped).await.map_err(|_| Error::shutting_down())?.job(id).cloned()
@@ -77,8 +84,10 @@ impl Handle<BacktestReport> for Service {
         let limit = Duration::from_secs(self.limits.query_timeout_s.into());
         let running = |_| Error::deadline(format!("job {id} is still running")).hint("ask again later");
         let job = tokio::time::timeout(limit, stopped).await.map_err(running)??;
+
         // The grant may have been revoked during the wait.
         cx.check(Need::Indirect(Action::Read(&job.map_name)))?;
+
         let verb = if job.state == JobState::Paused { "resume" } else { "show" };
         let missing = || {
             Error::conflict(format!("job {id} is {}", job.state))

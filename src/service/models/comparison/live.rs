@@ -1,4 +1,7 @@
-//! The comparison on live writes: the sum of the nodes' shadows.
+//! The admin call that compares a binding's candidate with its stable revision on live writes.
+//!
+//! Each node keeps a summary of what the candidate has made of its writes as a shadow, that is, without
+//! serving them. The node that is asked gathers these summaries, and reports their sum.
 
 use embergrid_api::{admin::Compare, report::comparison::Comparison};
 use embergrid_base::row::Expiry;
@@ -45,12 +48,14 @@ impl Handle<Compare> for Service {
             .as_deref()
             .map_or(Ok(u64::MAX), Expiry::parse_age_ms)
             .map_err(|error| error.within("since"))?;
+
         let map = self.map(&cx.catalog.binding(&name)?.spec.map)?;
         let candidate = map.candidate.as_ref().filter(|candidate| *candidate.name == *name);
         let (candidate, pairing) = candidate.zip(Pairing::live(&map)).ok_or_else(|| {
             Error::conflict(format!("the binding `{name}` has no candidate"))
                 .hint(format!("`embergrid binding shadow {name}` adds one"))
         })?;
+
         let request = ShadowSummary {
             binding: name,
             revision: candidate.revision,
@@ -58,15 +63,18 @@ impl Handle<Compare> for Service {
         };
         let (parts, warnings) =
             self.grid.gather(&request, CALL_TIMEOUT, async { request.answer(&self.grid) }).await;
+
         let mut sum = Summary::default();
-        parts.iter().for_each(|(_, part)| sum.merge(part));
+        for (_, part) in &parts {
+            sum.merge(part);
+        }
         let mut report = pairing.report(&sum);
         report.warnings.extend(warnings);
         Ok(report)
     }
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, request: ShadowSummary| {

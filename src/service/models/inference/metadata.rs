@@ -1,4 +1,5 @@
-//! Metadata of the server and of a model version.
+//! The metadata calls of the Open Inference Protocol. They describe the server, and the tensors that a model
+//! version takes and returns.
 
 use embergrid_catalog::{Action, ElementKind, ModelVersion};
 use embergrid_client::wire::inference::{
@@ -53,6 +54,7 @@ fn model(grid: &Grid, model: &ModelVersion) -> Result<ModelMetadataResponse> {
     };
     let [inputs, outputs] = shapes(grid, model)?.map(|shapes| shapes.into_iter().map(tensor).collect());
     let versions = grid.catalog().model(&model.name)?.versions().keys().map(u32::to_string).collect();
+
     Ok(ModelMetadataResponse {
         name: model.name.clone(),
         versions,
@@ -67,6 +69,7 @@ fn config(grid: &Grid, model: &ModelVersion) -> Result<ModelConfig> {
     let input = |RowShape { name, kind, dims }| ModelInput { name, data_type: data_type(kind).into(), dims };
     let output =
         |RowShape { name, kind, dims }| ModelOutput { name, data_type: data_type(kind).into(), dims };
+
     Ok(ModelConfig {
         name: model.name.clone(),
         platform: model.kind.to_string(),

@@ -71,19 +71,21 @@ impl<'a> Inputs<'a> {
         (name, given_type, shape): (&str, &str, &[i64]),
         decode: impl FnOnce(ElementKind, &[usize]) -> Result<Data>,
     ) -> Result<()> {
-        let at = position("input", name, self.model.inputs.iter().map(|input| input.name.as_str()))?;
-        let kind = self.model.inputs[at].kind;
-        let tensor = match datatype(kind) {
-            _ if self.tensors[at].is_some() => Err(Error::invalid("it is given twice")),
-            wanted if wanted != given_type => {
-                Err(Error::invalid(format!("the model takes {wanted}, not {}", shown_name(given_type))))
-            }
-            _ => sizes(shape).and_then(|shape| {
+        let index = position("input", name, self.model.inputs.iter().map(|input| input.name.as_str()))?;
+        let kind = self.model.inputs[index].kind;
+        let wanted = datatype(kind);
+
+        let tensor = if self.tensors[index].is_some() {
+            Err(Error::invalid("it is given twice"))
+        } else if wanted != given_type {
+            Err(Error::invalid(format!("the model takes {wanted}, not {}", shown_name(given_type))))
+        } else {
+            sizes(shape).and_then(|shape| {
                 self.memory.take(shape.iter().product::<usize>() * tensor::element_bytes(kind))?;
                 shaped(decode(kind, &shape)?, shape)
-            }),
+            })
         };
-        self.tensors[at] = Some(tensor.map_err(|error| error.within(format_args!("input `{name}`")))?);
+        self.tensors[index] = Some(tensor.map_err(|error| error.within(format_args!("input `{name}`")))?);
         Ok(())
     }
 
@@ -93,7 +95,8 @@ impl<'a> Inputs<'a> {
         let inputs = self.tensors.into_iter().zip(&self.model.inputs);
         let tensors = inputs.map(|(tensor, input)| tensor.ok_or_else(|| missing(&input.name)));
         let tensors = tensors.collect::<Result<Vec<_>>>()?;
-        // A model might broadcast one row over all others.
+
+        // Without this check, a model might broadcast the single row of one input over all rows of another.
         if tensors.windows(2).any(|pair| pair[0].shape.first() != pair[1].shape.first()) {
             return Err(Error::invalid(
                 "the inputs differ in their first dimension, which is the number of rows",
@@ -103,6 +106,7 @@ impl<'a> Inputs<'a> {
     }
 }
 
+/// Validates the shape that a client has given, and returns its dimensions.
 fn sizes(shape: &[i64]) -> Result<Vec<usize>> {
     let count = |count: usize, size: &i64| count.checked_mul(usize::try_from(*size).ok()?);
     match shape.iter().try_fold(1, count) {

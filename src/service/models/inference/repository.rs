@@ -1,4 +1,7 @@
-//! The model repository, which is the catalog, and the statistics of its models.
+//! The calls of the Open Inference Protocol's extensions for the model repository and for statistics.
+//!
+//! The repository is the catalog. Every deployed version is loaded on every node, so clients cannot load or
+//! unload models as they do with Triton.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -27,6 +30,7 @@ impl Service {
     /// The model versions that the caller may see, and whether this node can run each.
     pub fn model_index(&self, caller: &Caller, only_ready: bool) -> Result<Vec<ModelIndex>> {
         caller.check("GRPCInferenceService/RepositoryIndex", Action::Connect)?;
+
         let grid = &self.grid;
         let entry = |model: Arc<ModelVersion>| {
             let (state, reason) = match grid.loaded_model(&model) {
@@ -80,6 +84,7 @@ impl Service {
     ) -> Result<ModelStatisticsResponse> {
         let action = if name.is_empty() { Action::Connect } else { Action::DescribeModel(unversioned(name)) };
         caller.check("GRPCInferenceService/ModelStatistics", action)?;
+
         let grid = &self.grid;
         let models = match (name, version) {
             ("", _) => visible(grid, caller),
@@ -98,6 +103,7 @@ fn statistics_of(grid: &Grid, model: &ModelVersion) -> ModelStatistics {
     let ModelTotals { rows, failed_rows, runs, queue_us, infer_us } =
         grid.metrics().model(&model.name, model.version).totals();
     let duration = |count, us: u64| Some(StatisticDuration { count, ns: us.saturating_mul(1_000) });
+
     ModelStatistics {
         name: model.name.clone(),
         version: model.version.to_string(),

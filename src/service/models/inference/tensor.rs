@@ -1,4 +1,5 @@
-//! Binary tensors: little-endian elements in row-major order. Each string has a 4-byte length prefix.
+//! The binary form of tensors in the Open Inference Protocol: little-endian elements in row-major order. Each
+//! string has a 4-byte length prefix.
 
 use embergrid_catalog::ElementKind;
 use embergrid_engine::{Data, Tensor};
@@ -54,6 +55,7 @@ fn prefixed<T>(mut bytes: &[u8], max_elements: usize, decode: fn(&[u8]) -> Resul
                 "the data have more than the {max_elements} elements of the shape"
             )));
         }
+
         let (len, mut rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
         strings.push(decode(rest.split_off(..u32::from_le_bytes(*len) as usize).ok_or_else(truncated)?)?);
         bytes = rest;
@@ -93,6 +95,7 @@ pub(super) fn widen(Tensor { shape, data }: Tensor) -> Tensor {
     fn all<T, U: From<T>>(elements: Vec<T>) -> Vec<U> {
         elements.into_iter().map(U::from).collect()
     }
+
     let data = match data {
         Data::F16(elements) => Data::F32(all(elements)),
         Data::U32(elements) => Data::I64(all(elements)),

@@ -1,4 +1,5 @@
-//! Batches that other nodes forward to this one.
+//! The receiving end of forwarding: executes a batch of operations that another node has sent, because this
+//! node leads their partitions, and returns all replies in one message.
 
 use std::{collections::BTreeSet, future::poll_fn, sync::Arc};
 
@@ -29,10 +30,12 @@ pub(super) async fn execute(
     mut batch: ForwardedBatch,
 ) -> Result<ForwardedReplies> {
     let _under_way = grid.delay_goodbye();
+
     // The sender may know a map that this node has not seen yet.
     let known = batch.catalog;
     grid.adopt(known).await?;
     let permit = admit(&grid, throttle, &mut batch).await;
+
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
     let mut executor = LocalExecutor::open(grid.clone(), batch.tenant);
     executor.answer_memory =
@@ -40,23 +43,30 @@ pub(super) async fn execute(
     let maps = push_all(&grid, &mut executor, batch, &mut replies)?;
     executor.submit();
     drop(permit);
+
     while executor.under_way() > 0 {
         poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
     }
+
     let view = grid.newest_view();
     let catalog = (replies.needs_rows() && view.version > known)
         .then(|| NewerCatalog::of(&view, maps, replies.encoder.has_decisions));
-    let memory = executor.answer_memory.take().filter(|_| replies.bytes() > FREE_BYTES);
+    let mut memory = executor.answer_memory.take();
+    if replies.bytes() <= FREE_BYTES {
+        // Short replies need no reservation while they are sent.
+        memory = None;
+    }
     Ok(ForwardedReplies { catalog, memory, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 
-/// Waits for the turn of a bulk write, if this node is congested. The wait counts against the deadlines of
-/// its operations.
+/// Waits until the throttle admits the batch, if it is a bulk write and this node is congested. The wait
+/// counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
     grid.note_client(batch.session);
     if batch.writes < MIN_BULK_LEN {
         return None;
     }
+
     let view = grid.view();
     let since_us = grid.mono_us();
     for id in &batch.written {
@@ -89,11 +99,12 @@ fn push_all(
         acknowledged_below: batch.acknowledged_below,
         now_us: grid.mono_us().saturating_sub(batch.waited_us),
     };
+
     let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is truncated"))?;
     let mut keys = batch.keyed.iter().peekable();
     while let Some(element) = ops.read_next() {
         let Decoded { tag, operation, .. } = Operation::decode(element, grid.cluster()).map_err(malformed)?;
-        let keyed = keys.next_if(|(of, _)| *of == tag).map(|(_, keyed)| keyed);
+        let keyed = keys.next_if(|(keyed_tag, _)| *keyed_tag == tag).map(|(_, keyed)| keyed);
         let accepted = operation.and_then(|operation| {
             if replies.bytes() + executor.bytes() >= REPLY_BYTES {
                 let error =
@@ -106,17 +117,22 @@ fn push_all(
                 elsewhere => Err(Primaries::elsewhere(partition, elsewhere)),
             }
         });
+
         match accepted {
             Ok((partition, operation)) => {
-                maps.extend(batch.needs_rows.then_some(operation.map));
+                if batch.needs_rows {
+                    maps.insert(operation.map);
+                }
                 executor.push(&env, partition, operation, replies);
             }
             Err(error) => replies.push(tag, Answer::Refused(error)),
         }
+
         if executor.has_full_group() {
             executor.read(&view, usize::MAX, replies);
         }
     }
+
     executor.read(&view, usize::MAX, replies);
     Ok(maps)
 }

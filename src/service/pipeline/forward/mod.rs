@@ -39,8 +39,8 @@ struct ForwardedBatch {
     tenant: Tenant,
     /// The maps that the batch writes to.
     written: BTreeSet<MapId>,
-    /// The number of writes that the client has sent together, to any node; or of its operations in flight,
-    /// if those are many (rule 12).
+    /// The length by which the receiver's throttle judges the batch: the number of writes that the client has
+    /// sent together, to any node, or of its operations in flight, if those are many (protocol rule 12).
     writes: usize,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
@@ -64,8 +64,9 @@ impl Call for ForwardedBatch {
     }
 }
 
-/// A catalog version that the sender of a batch did not know. It waits for that only if it cannot read the
-/// rows without, because a node that is cut off from the control group must go on forwarding.
+/// A catalog version that the sender of a batch did not know. The sender waits for that version only if it
+/// cannot read the returned rows without it, because a node that is cut off from the control group must go on
+/// forwarding.
 #[derive(Debug, Serialize, Deserialize)]
 struct NewerCatalog {
     version: CatalogVersion,
@@ -81,6 +82,7 @@ impl NewerCatalog {
         NewerCatalog { version: view.version, has_decisions, schemas: schemas.collect() }
     }
 
+    /// Whether a node that has `view` needs this version to read the rows.
     fn is_needed_beside(&self, view: &View) -> bool {
         let known = |id| view.maps.get(id).and_then(|map| map.map.schema());
         self.has_decisions

@@ -1,4 +1,9 @@
-//! Forwarder: sends operations to the nodes that lead their partitions.
+//! The sending end of forwarding: batches a client's operations for the nodes that lead their partitions, and
+//! passes the replies on.
+//!
+//! Each operation in flight has a slot in a slab. It travels with its slot as its tag, by which the reply
+//! finds the client's own tag again. Every operation gets exactly one answer: if a call fails or omits a
+//! reply, the answer is [`Answer::Unanswered`].
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -49,7 +54,7 @@ pub(in crate::pipeline) struct Forwarder {
     /// Polled by the pipeline's own task, so they progress only while the client reads its replies.
     calls: Vec<Pin<Box<dyn Future<Output = Returned> + Send>>>,
     last_batch: u64,
-    /// The writes that were queued since no batch was waiting.
+    /// The number of writes that have been queued since all queues were last empty.
     new_writes: usize,
 }
 
@@ -103,10 +108,16 @@ impl PendingBatch {
 
     fn push(&mut self, operation: Operation<'_>, slot: usize, now_us: u64) {
         self.slots.push(slot);
-        self.written.extend((!operation.verb.is_read()).then_some(operation.map));
+        if !operation.verb.is_read() {
+            self.written.insert(operation.map);
+        }
+
         // Fewer than 2^32 operations are in flight.
         let tag = slot as u32;
-        self.keyed.extend(operation.keyed.map(|keyed| (tag, *keyed)));
+        if let Some(keyed) = operation.keyed {
+            self.keyed.push((tag, *keyed));
+        }
+
         let deadline_ms = self.deadline_ms(operation.deadline_ms, now_us);
         match operation.encoded {
             Some(encoded) if deadline_ms == operation.deadline_ms => {
@@ -167,15 +178,19 @@ impl Forwarder {
     pub(in crate::pipeline) fn push(&mut self, node: NodeId, operation: Operation<'_>, now_us: u64) {
         let tag = operation.tag;
         let bytes = operation.size();
+
         let outbox = self.nodes.entry(node).or_default();
         if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes)) {
             self.last_batch += 1;
             outbox.waiting.push_back(PendingBatch::new(self.last_batch, now_us));
         }
         let Some(batch) = outbox.waiting.back_mut() else { return };
+
         let slot = self.under_way.insert(Forwarded { tag, bytes, batch: batch.number });
         self.bytes += bytes;
-        self.new_writes += usize::from(!operation.verb.is_read());
+        if !operation.verb.is_read() {
+            self.new_writes += 1;
+        }
         batch.push(operation, slot, now_us);
     }
 
@@ -183,6 +198,7 @@ impl Forwarder {
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
         let in_flight = self.under_way.len();
         let writes = if in_flight >= BULK_IN_FLIGHT { in_flight } else { self.new_writes };
+
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
                 && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
@@ -206,6 +222,7 @@ impl Forwarder {
                     .push(Box::pin(async move { Returned { node, number, slots, replies: call.await } }));
             }
         }
+
         if self.nodes.values().all(|outbox| outbox.waiting.is_empty()) {
             self.new_writes = 0;
         }
@@ -228,6 +245,7 @@ impl Forwarder {
         if returned.is_empty() {
             return Poll::Pending;
         }
+
         for batch in returned {
             self.finish(batch, answers);
         }
@@ -240,6 +258,7 @@ impl Forwarder {
         if let Some(outbox) = self.nodes.get_mut(&node) {
             outbox.calls = outbox.calls.saturating_sub(1);
         }
+
         let passed_on =
             replies.and_then(|replies| self.pass_on(number, replies, answers).map_err(CallError::Unknown));
         let explain = |error| self.grid.note_lost_majority(unanswered(node, error));
@@ -250,6 +269,8 @@ impl Forwarder {
             Err(CallError::NotDone(error)) => CallError::NotDone(explain(error)),
             Err(CallError::Unknown(error)) => CallError::Unknown(explain(error)),
         };
+
+        // Fail the operations that are still in flight. After a complete reply there are none.
         for slot in slots {
             if let Some(forwarded) = self.remove(slot, number) {
                 self.grid.metrics().forward_failed();
@@ -273,7 +294,9 @@ impl Forwarder {
 
     /// Removes an operation if it belongs to the batch. Its slot may have been reused since.
     fn remove(&mut self, slot: usize, batch: u64) -> Option<Forwarded> {
-        self.under_way.get(slot).filter(|forwarded| forwarded.batch == batch)?;
+        if self.under_way.get(slot)?.batch != batch {
+            return None;
+        }
         let forwarded = self.under_way.try_remove(slot)?;
         self.bytes -= forwarded.bytes;
         Some(forwarded)
@@ -292,8 +315,10 @@ async fn send(
     if !grid.catalog().is_up(node) || !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
         return Err(CallError::NotDone(Error::unavailable("the node is not connected")));
     }
+
     let since_us = grid.mono_us();
     let answer = grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)?;
+
     if let Some(newer) = answer.catalog.filter(|newer| newer.is_needed_beside(&grid.newest_view())) {
         let left = timeout.saturating_sub(Duration::from_micros(grid.mono_us().saturating_sub(since_us)));
         let behind =
