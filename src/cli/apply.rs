@@ -1,4 +1,7 @@
-//! `embergrid apply`
+//! `embergrid apply`: creates or updates resources (maps, bindings, users and so on) from files.
+//!
+//! The command only collects the texts. It sends them in one request, so that the cluster can check and apply
+//! them together, and prints the outcome for each resource.
 
 use std::{
     collections::BTreeMap,
@@ -52,6 +55,7 @@ impl Apply {
                 sources.push(read(&file).map_err(|error| unreadable(&file, &error))?);
             }
         }
+
         let request = admin::Apply {
             documents: sources,
             dry_run: self.dry_run,
@@ -59,6 +63,7 @@ impl Apply {
             ..Default::default()
         };
         let applied = env.connect().await?.call(request).await?.applied;
+
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
         if self.dry_run {
             lines.push("dry run: nothing was changed".to_owned());
@@ -66,15 +71,17 @@ impl Apply {
         Ok(env.output.answer(&BTreeMap::from([("applied", &applied)]), lines.join("\n"))?)
     }
 
+    /// Formats the outcome for one resource: a headline, and its details indented below.
     fn lines(&self, Applied { resource, outcome, diff, changes, token }: &Applied) -> Vec<String> {
-        // The diff of a new resource repeats its file.
-        let diff = diff.iter().filter(|_| self.dry_run || *outcome != Outcome::Created);
-        let token = token.as_ref().map(|token| format!("access token, shown only now: {}", token.reveal()));
-        let details = diff.chain(changes).chain(&token).map(|line| format!("  {line}"));
         let mood = if self.dry_run && *outcome != Outcome::Unchanged { "would be " } else { "" };
-        std::iter::once(format!("{} {}: {mood}{}", resource.kind, resource.name, outcome.name()))
-            .chain(details)
-            .collect()
+        let mut lines = vec![format!("{} {}: {mood}{}", resource.kind, resource.name, outcome.name())];
+
+        // The diff of a new resource only repeats its file, so it is left out except in a dry run.
+        let shows_diff = self.dry_run || *outcome != Outcome::Created;
+        let diff = if shows_diff { diff.as_slice() } else { &[] };
+        let token = token.as_ref().map(|token| format!("access token, shown only now: {}", token.reveal()));
+        lines.extend(diff.iter().chain(changes).chain(&token).map(|line| format!("  {line}")));
+        lines
     }
 }
 
@@ -84,14 +91,17 @@ fn files_at(path: &Path, output: Output) -> embergrid_types::Result<Vec<PathBuf>
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
     let mut entries = list().map_err(|error| unreadable(path, &error))?;
     entries.retain(|entry| !is_hidden(entry));
     entries.sort();
+
     for directory in entries.iter().filter(|entry| entry.is_dir()) {
         output
             .note(format_args!("skipped the subdirectory `{}`: it needs its own `-f`", directory.display()));
     }
+
     entries.retain(|entry| is_document(entry) && !entry.is_dir());
     if entries.is_empty() {
         return Err(Error::invalid(format!(
@@ -102,7 +112,7 @@ fn files_at(path: &Path, output: Output) -> embergrid_types::Result<Vec<PathBuf>
     Ok(entries)
 }
 
-/// Editors and file managers leave such files beside the real ones.
+/// Whether the name begins with a dot. Editors and file managers leave such files beside the real ones.
 fn is_hidden(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
@@ -113,11 +123,13 @@ fn is_document(path: &Path) -> bool {
     })
 }
 
+/// Reads a document from a file, or from stdin if the path is `-`.
 fn read(path: &Path) -> io::Result<Source> {
     let (place, input): (String, Box<dyn Read>) = match path == Path::new("-") {
         true => ("stdin".to_owned(), Box::new(io::stdin())),
         false => (path.display().to_string(), Box::new(File::open(path)?)),
     };
+
     let mut bytes = Vec::new();
     if input.take(MAX_DOCUMENT_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_DOCUMENT_BYTES {
         return Err(io::Error::other(format!("it has more than the limit of {MAX_DOCUMENT_BYTES} bytes")));

@@ -1,4 +1,4 @@
-//! `embergrid delete`
+//! `embergrid delete`: deletes a resource of any kind, such as a map or a binding, after a confirmation.
 
 use clap::Args;
 use embergrid_catalog::kind_named;
@@ -26,9 +26,11 @@ impl Delete {
         let Delete { kind, name, yes } = self;
         let what = format!("the {kind} {name}{}", kind_named(&kind)?.info().with_owned());
         let client = env.connect().await?;
-        // A wrong name fails before the question.
+
+        // Look the resource up first, so that a wrong name fails before the user is asked to confirm.
         client.resource(&kind, &name).await?;
         confirm(env.output, yes, &format!("this deletes {what}"))?;
+
         let leftovers = client.delete(&kind, &name).await?;
         answer(env, json!({ "kind": kind, "name": name }), format!("deleted {what}"), leftovers)
     }

@@ -1,4 +1,4 @@
-//! `embergrid execute`
+//! `embergrid execute`: applies an SQL `SET` to the rows of some keys, and prints the updated rows.
 
 use clap::Args;
 use embergrid_client::Row;
@@ -19,7 +19,8 @@ use super::{
 #[derive(Debug, Args)]
 #[command(
     override_usage = "embergrid execute [OPTIONS] <MAP> <KEY>... <UPDATE>",
-    after_help = "Example:\n  embergrid execute accounts c-17 \"SET balance = balance + 25, updates = updates + 1\""
+    after_help = "Example:\n  embergrid execute accounts c-17 \
+                  \"SET balance = balance + 25, updates = updates + 1\""
 )]
 pub(super) struct Execute {
     /// The map's name.
@@ -42,9 +43,11 @@ impl Execute {
             let error = Error::invalid("`execute` takes one key at least, and then the update");
             return Err(Failure::Usage(error.hint("for all rows that match, use `embergrid job update`")));
         };
+
         let update = self.params.sql(update)?;
         let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, keys, self.affinity.as_deref())?;
+
         let rows = map.execute_on_keys(&keys, update).await?;
         row_text::warn(env.output, rows.iter().flatten().flat_map(Row::warnings));
         keys::report(env.output, &keys, rows, |key, row| row_text::print(env.output, key, &row))

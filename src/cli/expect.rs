@@ -22,8 +22,9 @@ const SHOWN: usize = 10;
 pub(super) struct Comparison {
     columns: Vec<String>,
     tolerance: Tolerance,
-    /// The start index and the labels of the first float output; no labels if there is no such output.
+    /// The start index of the first float output.
     first: usize,
+    /// The names of that output's elements, such as its classes; empty if there is no float output.
     labels: Vec<String>,
     /// The index of the output that holds the predicted class.
     class: Option<usize>,
@@ -58,25 +59,36 @@ struct Difference {
 impl Comparison {
     pub(super) fn new(columns: &[String], outputs: &[OutputSignature], tolerance: Tolerance) -> Self {
         let is_float = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
-        let place = |at: usize| outputs[..at].iter().map(|output| output.elements.len()).sum::<usize>();
-        let (first, labels) = outputs
-            .iter()
-            .position(is_float)
-            .map(|at| (place(at), outputs[at].elements.clone()))
-            .unwrap_or_default();
+        let start_of =
+            |output: usize| outputs[..output].iter().map(|output| output.elements.len()).sum::<usize>();
+        let (first, labels) = match outputs.iter().position(is_float) {
+            Some(output) => (start_of(output), outputs[output].elements.clone()),
+            None => (0, Vec::new()),
+        };
         let floats = outputs.iter().enumerate().filter(|(_, output)| is_float(output));
-        let all: Vec<usize> = floats.flat_map(|(at, _)| place(at)..place(at + 1)).collect();
-        let labelled = columns
+        let all_floats: Vec<usize> =
+            floats.flat_map(|(output, _)| start_of(output)..start_of(output + 1)).collect();
+
+        // Columns are matched by name if each is named after a different label, and otherwise by position.
+        let by_name = columns
             .iter()
             .map(|column| Some(first + named_label(column, &labels)?))
             .collect::<Option<Vec<_>>>();
         let is_distinct =
-            |places: &Vec<usize>| places.iter().enumerate().all(|(at, one)| !places[..at].contains(one));
-        let places = labelled.filter(is_distinct).or_else(|| match columns.len() {
-            given if given == all.len() || given == labels.len() => Some(all[..given].to_vec()),
-            1 if labels.len() == 2 => Some(vec![first + 1]),
-            _ => None,
-        });
+            |places: &[usize]| places.iter().enumerate().all(|(i, place)| !places[..i].contains(place));
+        let places = if let Some(places) = by_name
+            && is_distinct(&places)
+        {
+            Some(places)
+        } else if columns.len() == all_floats.len() || columns.len() == labels.len() {
+            Some(all_floats[..columns.len()].to_vec())
+        } else if columns.len() == 1 && labels.len() == 2 {
+            // A single column for two classes is the probability of the second, the positive class.
+            Some(vec![first + 1])
+        } else {
+            None
+        };
+
         Comparison {
             columns: columns.to_vec(),
             tolerance,
@@ -85,7 +97,7 @@ impl Comparison {
             class: outputs
                 .iter()
                 .position(|output| !is_float(output) && output.elements.len() == 1)
-                .map(place),
+                .map(start_of),
             as_numbers: places.map(|places| (places, Report::default())),
             as_classes: (columns.len() == 1).then(|| Report { classes: true, ..Report::default() }),
         }
@@ -103,6 +115,7 @@ impl Comparison {
             expected: expected[at].clone(),
             by,
         };
+
         if let Some((places, report)) = &mut self.as_numbers {
             let differences = places.iter().enumerate().filter_map(|(at, place)| {
                 let score = scores.get(*place).map_or("", String::as_str);
@@ -110,6 +123,7 @@ impl Comparison {
             });
             report.add(differences.max_by(|a, b| a.by.total_cmp(&b.by)));
         }
+
         let class = expected.first().and_then(|expected| self.predicted_class(&scores, expected));
         match (class, &mut self.as_classes) {
             (Some(class), Some(report)) => {
@@ -121,12 +135,13 @@ impl Comparison {
 
     /// The predicted class; `None` if `expected` cannot be one of the model's classes.
     fn predicted_class(&self, scores: &[String], expected: &str) -> Option<String> {
-        if let Some(at) = self.class {
-            return scores
-                .get(at)
-                .cloned()
-                .filter(|_| number(expected).is_none_or(|number| number.fract() == 0.0));
+        // The model outputs its class. An expected value with a fraction, such as 0.7, is no class.
+        if let Some(index) = self.class {
+            let can_be_class = number(expected).is_none_or(|number| number.fract() == 0.0);
+            return if can_be_class { scores.get(index).cloned() } else { None };
         }
+
+        // Otherwise the class follows from the probabilities: a single one is that of the class 1.
         let numbers = scores.iter().skip(self.first).take(self.labels.len()).map(|score| number(score));
         let numbers: Vec<f64> = numbers.collect::<Option<_>>()?;
         if let [positive] = numbers[..] {
@@ -134,6 +149,7 @@ impl Comparison {
                 (0.0..=1.0).contains(&positive) && ["0", "1"].iter().any(|class| is_same(class, expected));
             return is_binary.then(|| u8::from(positive > 0.5).to_string());
         }
+
         let (_, likeliest) = numbers.iter().zip(&self.labels).min_by(|a, b| b.0.total_cmp(a.0))?;
         self.labels.iter().any(|label| is_same(label, expected)).then(|| likeliest.clone())
     }
@@ -144,10 +160,18 @@ impl Comparison {
             (Some((_, numbers)), classes) if numbers.different == 0 || classes.is_none() => numbers,
             (_, Some(classes)) => classes,
             _ => {
-                return Err(Error::invalid(format!("the model outputs {} numbers per row, but `--expect` names {}", self.labels.len(), self.columns.len()))
-                    .hint("name one column per number in order, such as `--expect p0,p1,p2`, or one column with the model's classes"));
+                return Err(Error::invalid(format!(
+                    "the model outputs {} numbers per row, but `--expect` names {}",
+                    self.labels.len(),
+                    self.columns.len()
+                ))
+                .hint(
+                    "name one column per number in order, such as `--expect p0,p1,p2`, or one column with \
+                     the model's classes",
+                ));
             }
         };
+
         if report.rows == 0 { Err(Error::invalid("there are no rows to compare")) } else { Ok(report) }
     }
 }
@@ -156,6 +180,7 @@ impl Report {
     fn add(&mut self, difference: Option<Difference>) {
         self.rows += 1;
         let Some(difference) = difference else { return };
+
         self.different += 1;
         let at = self.worst.partition_point(|known| known.by >= difference.by);
         self.worst.insert(at, difference);
@@ -168,6 +193,7 @@ impl Report {
             let what = if self.classes { "classes" } else { "scores" };
             return format!("The {what} of all {} rows are as expected.", count(self.rows));
         }
+
         let mut table = Table::new(["ROW", "COLUMN", "SCORE", "EXPECTED", "DIFFERENCE"]);
         for Difference { row, column, score, expected, by } in &self.worst {
             let by = if by.is_finite() { format!("{by:.6}") } else { String::new() };

@@ -1,4 +1,6 @@
 //! Explanations as text: one table for each row, with the largest contributions first.
+//!
+//! An explanation splits a model's output for a row into a base value and one contribution for each feature.
 
 use embergrid_api::report::explanation::{Explanation, RowExplanation, ScoredBy};
 use embergrid_types::shown_name;
@@ -24,12 +26,14 @@ fn text(explanation: &Explanation, row: &RowExplanation) -> String {
         }
         None => (output, String::new()),
     };
+
     let mut lines: Vec<_> = features.iter().zip(&row.values).zip(&row.contributions).collect();
     lines.sort_by(|(_, a), (_, b)| b.abs().total_cmp(&a.abs()));
     let mut table = Table::new(["FEATURE", "VALUE", "CONTRIBUTION"]);
     for ((feature, value), contribution) in lines {
         table.row([feature.clone(), shown(value), format!("{contribution:+.6}")]);
     }
+
     let score = row.score as f32;
     let base = row.base;
     let total = row.base + row.contributions.iter().sum::<f64>();

@@ -1,4 +1,4 @@
-//! `embergrid get`
+//! `embergrid get`: prints the definitions of resources, such as maps and bindings, as TOML.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,12 @@ impl Get {
         let client = env.connect().await?;
         if let (Some(kind), Some(name)) = (&self.kind, &self.name) {
             let resource = client.resource(kind, name).await?;
-            return Ok(env
-                .output
-                .answer(&resource, toml_file(std::slice::from_ref(&resource))?.trim_end())?);
+            let text = toml_file(std::slice::from_ref(&resource))?;
+            return Ok(env.output.answer(&resource, text.trim_end())?);
         }
+
         let resources = client.resources(self.kind.as_deref()).await?;
-        Ok(env
-            .output
-            .answer(&BTreeMap::from([("resources", &resources)]), toml_file(&resources)?.trim_end())?)
+        let text = toml_file(&resources)?;
+        Ok(env.output.answer(&BTreeMap::from([("resources", &resources)]), text.trim_end())?)
     }
 }

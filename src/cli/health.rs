@@ -1,4 +1,5 @@
-//! `embergrid health`
+//! `embergrid health`: sends one plain HTTP request to a node's `/health` endpoints, and turns the answer
+//! into an exit code.
 
 use std::{io, time::Duration};
 
@@ -46,12 +47,13 @@ enum Question {
 impl Health {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let address = env.first_address();
-        let words = timeout(TIMEOUT, exchange(address, self.question.path()))
+        let response = timeout(TIMEOUT, exchange(address, self.question.path()))
             .await
             .map_err(|_| Error::deadline(format!("{address} did not answer in {} s", TIMEOUT.as_secs())))?
             .map_err(|error| Error::unavailable(format!("cannot reach {address}: {error}")))?;
-        let answer = read(&words)
+        let answer = read(&response)
             .ok_or_else(|| Error::invalid(format!("the server at {address} is not an Embergrid node")))?;
+
         self.question.judge(&answer)?;
         Ok(env.output.answer(&answer, self.question.name())?)
     }
@@ -82,6 +84,7 @@ impl Question {
         if answer[self.name().replace(' ', "_")] == json!(true) {
             return Ok(());
         }
+
         let reason = answer["reason"].as_str().unwrap_or("no reason given");
         let message = format!("not {}: {reason}", self.name());
         Err(match self {
@@ -96,14 +99,15 @@ async fn exchange(address: &str, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+
     let mut answer = Vec::new();
     stream.take(MAX_BYTES).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
 /// Parses the JSON object in an HTTP response. The status code adds no information, so it is ignored.
-fn read(words: &str) -> Option<Value> {
-    let (head, body) = words.split_once("\r\n\r\n")?;
+fn read(response: &str) -> Option<Value> {
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let object = serde_json::from_str::<Value>(body).ok()?;
     (head.starts_with("HTTP/1.1 ") && object.is_object()).then_some(object)
 }
@@ -117,7 +121,8 @@ mod tests {
     #[test]
     fn a_node_says_yes_or_why_not() {
         let no = read(
-            "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 39\r\n\r\n{\"ready\":false,\"reason\":\"it starts\"}",
+            "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 39\r\n\r\n\
+             {\"ready\":false,\"reason\":\"it starts\"}",
         );
         let error = Question::Ready.judge(&no.unwrap()).unwrap_err();
         assert_eq!((error.class, error.message.as_ref()), (Class::Unavailable, "not ready: it starts"));

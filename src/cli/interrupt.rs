@@ -13,10 +13,12 @@ impl Interrupt {
     /// Installs the signal handlers. Until then, a signal terminates the process as usual.
     pub(super) fn listen() -> Result<Self> {
         let mut signals = Signals::new()?;
-        let (asked, interrupt) = watch::channel(false);
+        let (requested, interrupt) = watch::channel(false);
         tokio::spawn(async move {
             signals.next().await;
-            asked.send_replace(true);
+            requested.send_replace(true);
+
+            // Shells report a process that SIGINT has ended with the code 130.
             signals.next().await;
             std::process::exit(130);
         });
@@ -31,7 +33,7 @@ impl Interrupt {
     /// Waits for a signal.
     pub(super) async fn wait(&mut self) {
         // The sender lives as long as the runtime.
-        let _ = self.0.wait_for(|asked| *asked).await;
+        let _ = self.0.wait_for(|is_requested| *is_requested).await;
     }
 
     /// Sleeps for `length`, or until a signal arrives.

@@ -1,4 +1,5 @@
-//! `embergrid invoke`
+//! `embergrid invoke`: runs an entry processor, a deployed WebAssembly module that reads and changes one row
+//! where it is stored, on some keys.
 
 use clap::Args;
 use embergrid_client::{Invocation, Invoked};
@@ -10,9 +11,8 @@ use super::{command_env::CommandEnv, failure::Result, keys, row_text};
 ///
 /// For all rows that satisfy a condition, see `embergrid job update`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  embergrid invoke buckets c-17 --processor token-bucket --argument '{\"capacity\": 5}'"
-)]
+#[command(after_help = "Example:\n  embergrid invoke buckets c-17 --processor token-bucket \
+                  --argument '{\"capacity\": 5}'")]
 pub(super) struct Invoke {
     /// The map's name.
     map: String,
@@ -35,6 +35,7 @@ impl Invoke {
         let invocation = Invocation::from_json(&self.processor, self.argument.unwrap_or_default())?;
         let map = env.map(&self.map).await?;
         let keys = keys::parse(&map, &self.keys, self.affinity.as_deref())?;
+
         keys::report(env.output, &keys, map.invoke_all(&keys, &invocation).await?, |key, invoked| {
             row_text::note_gaps(env.output, &invoked.write);
             let text = format!(
@@ -48,6 +49,7 @@ impl Invoke {
     }
 }
 
+/// Describes what the processor did to the row. The version 0 means that the key has no row afterwards.
 fn effect(invoked: &Invoked) -> String {
     match (invoked.write.applied, invoked.write.version.0) {
         (true, 0) => "removed".to_owned(),

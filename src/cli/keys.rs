@@ -1,4 +1,5 @@
-//! Commands that do the same to one key or to several.
+//! Helpers for commands that take one key or several, such as `execute` and `invoke`. Each key succeeds or
+//! fails by itself, so the results are reported key by key.
 
 use embergrid_client::Map;
 use embergrid_types::{Error, Key};
@@ -8,7 +9,7 @@ use super::{
     output::Output,
 };
 
-/// Parses the keys of a map, which share an affinity or have none.
+/// Parses the keys of a map. They all get the same `affinity`, the part of a key that selects its partition.
 pub(super) fn parse(map: &Map, texts: &[String], affinity: Option<&str>) -> Result<Vec<Key>> {
     let kind = map.description().key_kind;
     Ok(texts.iter().map(|text| Key::parse(text, kind, affinity)).collect::<embergrid_types::Result<_>>()?)
@@ -36,8 +37,11 @@ pub(super) fn report<T>(
             }
         }
     }
+
     let Some(class) = failed.first() else { return Ok(()) };
     let error = Error::new(*class, format!("{} of {} keys have failed", failed.len(), keys.len()));
-    Err(if failed.len() < keys.len() { error.hint("the others are done: do not repeat them") } else { error }
-        .into())
+    if failed.len() < keys.len() {
+        return Err(error.hint("the others are done: do not repeat them").into());
+    }
+    Err(error.into())
 }

@@ -157,9 +157,11 @@ impl Cli {
         let output = Output::new(self.global.json);
         // A node logs these warnings, and with `--json` stderr has only the error.
         if !output.json() && !matches!(self.command, Command::Node(_)) {
-            config::unread_variables(std::env::vars_os())
-                .for_each(|warning| output.note(format_args!("warning: {warning}")));
+            for warning in config::unread_variables(std::env::vars_os()) {
+                output.note(format_args!("warning: {warning}"));
+            }
         }
+
         let env = CommandEnv::new(output, self.global.addr, self.global.ca.map(PathBuf::from));
         match self.command.run(&env) {
             Ok(()) => ExitCode::SUCCESS,

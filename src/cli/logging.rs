@@ -1,4 +1,4 @@
-//! Tracing to stderr.
+//! Sets up a node's logging to stderr, as text or JSON, from the `[telemetry]` settings.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -33,6 +33,7 @@ fn parse_filter(text: &str) -> Result<EnvFilter> {
         let error = Error::invalid(format!("log filter `{text}`: expected a level, got `{word}`"));
         return Err(error.hint("write `off`, `error`, `warn`, `info`, `debug` or `trace`, or `TARGET=LEVEL`"));
     }
+
     let refuse = |error: ParseError| {
         Error::invalid(format!("log filter `{text}`: {error}"))
             .hint("for example `info` or `warn,embergrid=debug`")

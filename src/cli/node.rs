@@ -1,4 +1,7 @@
-//! `embergrid node`
+//! `embergrid node`: runs a node of the cluster in this process.
+//!
+//! It loads the settings, binds the client port, starts the node and prints its address. At the first signal
+//! the node hands its partitions over to the others, for at most `node.drain_timeout_s`, and shuts down.
 
 use std::time::Duration;
 
@@ -41,7 +44,9 @@ impl Node {
         }
 
         start_logging(&settings.telemetry)?;
-        unread_variables(std::env::vars_os()).for_each(|warning| tracing::warn!("{warning}"));
+        for warning in unread_variables(std::env::vars_os()) {
+            tracing::warn!("{warning}");
+        }
         if let Some(warning) = BuildKind::CURRENT.warning() {
             tracing::warn!("{warning}");
         }
@@ -52,15 +57,19 @@ impl Node {
 
 async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
     let mut interrupt = Interrupt::listen()?;
+
     // Bind first, so that a port in use is reported at once.
     let server = Server::bind(&settings.listen).await?.called(settings.config.server.hosts.0.clone());
     let mut server = server.encrypted(settings.tls.clone())?;
     if let Some(file) = settings.audit_file.take() {
         server = server.audited_in(file);
     }
-    let files = runtime::raise_open_files();
-    settings.server.connections =
-        settings.server.connections.min(files.saturating_sub(OWN_FILES).max(files / 4).max(1));
+
+    // Every connection needs a file descriptor, so the limit of open files caps their number.
+    let open_files = runtime::raise_open_files();
+    let client_files = open_files.saturating_sub(OWN_FILES).max(open_files / 4).max(1);
+    settings.server.connections = settings.server.connections.min(client_files);
+
     let address = server.address()?;
     settings.listening_at(address);
     let data_dir = settings.node.data_dir.clone();
@@ -71,6 +80,7 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
         running = starting => running?,
         () = interrupt.wait() => return Ok(()),
     };
+
     let cluster = running.grid().cluster();
     let kept = match &data_dir {
         Some(directory) if durability == Durability::Off => {
@@ -89,18 +99,20 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
         Ok(()) | Err(Failure::Closed) => {}
         Err(failure) => return Err(failure),
     }
-    let within = Duration::from_secs(settings.config.node.drain_timeout_s.into());
+
+    let drain_timeout = Duration::from_secs(settings.config.node.drain_timeout_s.into());
     let grid = running.grid();
-    let asked = async {
+    let leave_on_signal = async {
         interrupt.wait().await;
-        if !within.is_zero() {
-            grid.leave(within, log_handover).await;
+        if !drain_timeout.is_zero() {
+            grid.leave(drain_timeout, log_handover).await;
         }
     };
     let ended = tokio::select! {
-        () = asked => Ok(()),
+        () = leave_on_signal => Ok(()),
         error = running.failure() => Err(error.into()),
     };
+
     drop(grid);
     tracing::info!("shutting down");
     running.shutdown().await;

@@ -1,4 +1,7 @@
 //! Command output: data goes to stdout, everything else to stderr.
+//!
+//! Commands print through [`Output`], which chooses between text and JSON, and escapes the characters with
+//! which stored data could control a terminal.
 
 use std::{
     fmt::Display,
@@ -68,6 +71,7 @@ impl Output {
         if !self.is_watched() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
         }
+
         let template = match total {
             Some(_) => "{bar:30} {human_pos}/{human_len} {prefix}  {per_sec}  {msg}",
             None => "{spinner} {human_pos} {prefix}  {per_sec}  {msg}",

@@ -28,13 +28,17 @@ impl OutputFile {
     /// Opens `path` for writing. Fails in the same cases as `File::create`.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let is_special = fs::metadata(path).is_ok_and(|file| !file.is_file());
-        let Some(target) = follow_links(path).filter(|_| !is_special) else {
-            return File::options().append(true).open(path).map(OutputFile::Stream);
+        let target = match follow_links(path) {
+            Some(target) if !is_special => target,
+            _ => return File::options().append(true).open(path).map(OutputFile::Stream),
         };
+
+        // A rename would also replace a file that may not be written, so check by opening it.
         let exists = match File::options().write(true).open(&target) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             opened => opened.is_ok(),
         };
+
         let mut builder = tempfile::Builder::new();
         builder.prefix(".embergrid-").suffix(".partial");
         #[cfg(unix)]
@@ -42,6 +46,9 @@ impl OutputFile {
             // The umask applies. The replacement of a file is private until it gets that file's permissions.
             builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
         }
+
+        // A rename works only within one file system, so the temporary file lies beside the target. If that
+        // directory is read-only, it goes to the system's temporary directory, and is copied at the commit.
         let temporary = builder.tempfile_in(parent_of(&target)).or_else(|error| match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if exists => builder.tempfile(),
             _ => Err(error),
@@ -61,6 +68,7 @@ impl OutputFile {
     pub(super) fn commit(self) -> io::Result<()> {
         let OutputFile::Staged { temporary, target } = self else { return Ok(()) };
         temporary.as_file().sync_all()?;
+
         let Ok(earlier) = fs::metadata(&target) else { return Ok(temporary.persist(&target).map(drop)?) };
         if !inherit(temporary.as_file(), &earlier) {
             return overwrite(&target, temporary.as_file());
@@ -115,11 +123,13 @@ fn overwrite(target: &Path, mut source: &File) -> io::Result<()> {
     let mut target = File::options().write(true).open(target)?;
     let old_len = target.seek(SeekFrom::End(0))?;
     let new_len = source.metadata()?.len();
+
     source.seek(SeekFrom::Start(old_len))?;
     if let Err(error) = io::copy(&mut source, &mut target) {
         target.set_len(old_len)?;
         return Err(error);
     }
+
     source.rewind()?;
     target.rewind()?;
     io::copy(&mut source.take(old_len), &mut target)?;

@@ -39,11 +39,13 @@ impl Params {
     }
 }
 
+/// Parses `NAME=VALUE`. The value is read as JSON if it is valid JSON, and as text otherwise.
 fn parse(param: &str) -> embergrid_types::Result<(&str, Parameter)> {
     let Some((name, value)) = param.split_once('=') else {
         return Err(Error::invalid(format!("`--param {}` has no value", shown_name(param)))
             .hint("write `--param NAME=VALUE`"));
     };
+
     if serde_json::from_str::<IgnoredAny>(value).is_err() {
         // The shell turns an unquoted `["DE","FR"]` into `[DE,FR]`, which as a text would match nothing.
         if value.starts_with('[') && value.ends_with(']') {
@@ -55,6 +57,7 @@ fn parse(param: &str) -> embergrid_types::Result<(&str, Parameter)> {
         }
         return Ok((name, value.into()));
     }
+
     let value = serde_json::from_str(value).map_err(|error| {
         Error::invalid(format!("`--param {}`: {error}", shown_name(name)))
             .hint("to pass JSON as text, write it as a JSON string")

@@ -1,4 +1,4 @@
-//! `embergrid query`: the queries that are running.
+//! `embergrid query`: lists and cancels the queries that are running in the cluster.
 
 use clap::{Args, Subcommand};
 use embergrid_api::{
@@ -37,10 +37,9 @@ impl Query {
                 let listed = client.call(ListQueries {}).await?;
                 env.output.answer(&listed, table(&listed.queries))?;
                 if !env.output.json() {
-                    listed
-                        .warnings
-                        .iter()
-                        .for_each(|warning| env.output.note(format_args!("warning: {warning}")));
+                    for warning in &listed.warnings {
+                        env.output.note(format_args!("warning: {warning}"));
+                    }
                 }
             }
             Command::Cancel { query } => {

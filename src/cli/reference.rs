@@ -1,4 +1,6 @@
 //! Generates the command reference from clap's command tree.
+//!
+//! This is a test: it fails if the checked-in page differs from the help texts.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -43,6 +45,7 @@ fn section(page: &mut String, command: &Command) -> fmt::Result {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let usage = command.clone().render_usage().to_string();
     let example = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+
     writeln!(page, "\n## `{}`\n", command.get_bin_name().unwrap_or_default())?;
     writeln!(page, "{}\n", sentence(&about))?;
     writeln!(page, "```text\n{}\n```", usage.trim_start_matches("Usage: "))?;
@@ -81,9 +84,13 @@ fn row(argument: &Arg) -> String {
             }
         }
     }
+
     let escaped = |text: &str| text.replace('|', "\\|");
-    let short = argument.get_short().filter(|_| argument.get_long().is_some());
-    let short = short.map(|short| format!("-{short}, ")).unwrap_or_default();
+    // Clap displays an option that has both forms by its long one only.
+    let short = match (argument.get_short(), argument.get_long()) {
+        (Some(short), Some(_)) => format!("-{short}, "),
+        _ => String::new(),
+    };
     format!("| `{short}{}` | {} |", escaped(&argument.to_string()), escaped(&says))
 }
 

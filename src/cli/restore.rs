@@ -1,4 +1,5 @@
-//! `embergrid restore`
+//! `embergrid restore`: loads a backup, or one of its maps, into a cluster, and reports what was restored and
+//! what the backup lacked.
 
 use clap::Args;
 use embergrid_client::{RestoreScope, Restored};
@@ -42,6 +43,7 @@ impl Restore {
             let text = "the restore was aborted, and its maps were dropped";
             return Ok(env.output.answer(&json!({ "aborted": self.abort }), text)?);
         };
+
         let scope = match &self.map {
             Some(map) => RestoreScope::Map { map, name: self.name.as_ref().unwrap_or(map) },
             None => RestoreScope::Cluster,
@@ -51,6 +53,7 @@ impl Restore {
         let restored = client.restore_from(&backup, scope, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let Restored { rows, expired, users, candidates } = restored?;
+
         let mut text = format!("{} rows restored", count(rows));
         if expired > 0 {
             text += &format!(", of which {} had expired and are removed at once", count(expired));
@@ -63,20 +66,20 @@ impl Restore {
         }
         for (binding, stage) in &candidates {
             text += &format!(
-                "\nthe candidate of the binding {binding} goes on as a {stage}; `embergrid binding rollback {binding}` drops it"
+                "\nthe candidate of the binding {binding} goes on as a {stage}; \
+                 `embergrid binding rollback {binding}` drops it"
             );
         }
+
+        // If only one map was restored, the warnings mention only that map, under its new name.
         let mut summary = backup.summary().clone();
-        for maps in [&mut summary.awaiting_backfill, &mut summary.partly_erased] {
-            if let RestoreScope::Map { map, name } = scope {
+        if let RestoreScope::Map { map, name } = scope {
+            for maps in [&mut summary.awaiting_backfill, &mut summary.partly_erased] {
                 *maps = maps.iter().filter(|listed| *listed == map).map(|_| name.to_owned()).collect();
             }
         }
-        answer(
-            env,
-            &summary,
-            json!({ "rows": rows, "expired": expired, "users": users, "candidates": candidates }),
-            text,
-        )
+
+        let object = json!({ "rows": rows, "expired": expired, "users": users, "candidates": candidates });
+        answer(env, &summary, object, text)
     }
 }

@@ -72,9 +72,11 @@ impl RowTable {
         if self.layout.is_some() {
             return Vec::new();
         }
+
         let layout = self.measure();
         let lines = iter::once(&self.heading).chain(&self.sample).map(|row| line(row, &layout)).collect();
-        (self.sample, self.layout) = (Vec::new(), Some(layout));
+        self.sample = Vec::new();
+        self.layout = Some(layout);
         lines
     }
 
@@ -88,6 +90,7 @@ impl RowTable {
         self.layout.as_ref().map_or(0, |layout| self.heading.len() - layout.len())
     }
 
+    /// Sizes the columns to the sample. The first is always shown, and one with a number is right-aligned.
     fn measure(&self) -> Vec<(usize, Alignment)> {
         let mut layout = Vec::new();
         let mut used = 0;
@@ -97,11 +100,10 @@ impl RowTable {
             if at > 0 && used + width > self.max_width {
                 break;
             }
+
             used += width + GAP.len();
-            layout.push((
-                width,
-                if cells.any(|cell| cell.is_number) { Alignment::Right } else { Alignment::Left },
-            ));
+            let alignment = if cells.any(|cell| cell.is_number) { Alignment::Right } else { Alignment::Left };
+            layout.push((width, alignment));
         }
         layout
     }

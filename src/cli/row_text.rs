@@ -1,4 +1,8 @@
-//! Rows as text. Their JSON form is in [`embergrid_service::row_json`].
+//! Formats single rows and the results of writes as text. Their JSON form is in
+//! [`embergrid_service::row_json`].
+//!
+//! A row may hold scores, which bindings compute with models. Its lineage says which binding and model
+//! version each score comes from.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +18,14 @@ use super::{failure::Result, output::Output};
 pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {
     let stored = Stored::of_row(row)?;
     let mut lines = vec![format!("key      {}", json(&key.payload())), format!("version  {}", row.version.0)];
+
     match &stored.row {
         Contents::Columns(values) => {
             let width = values.named_values().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
             let columns = values.named_values();
             lines.extend(columns.map(|(name, value)| format!("  {name:width$}  {}", json(&value))));
+
+            // A missing value is one that should be there and could not be had, unlike an ordinary null.
             let inputs = values
                 .schema()
                 .columns()
@@ -29,10 +36,13 @@ pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {
                 .filter(|(at, _)| values.is_missing(*at))
                 .map(|(_, column)| column.name.as_str())
                 .collect();
-            lines.extend((!missing.is_empty()).then(|| format!("missing  {}", missing.join(", "))));
+            if !missing.is_empty() {
+                lines.push(format!("missing  {}", missing.join(", ")));
+            }
         }
         value => lines.push(format!("value    {}", json(value))),
     }
+
     lines.extend(row.lineage.iter().filter_map(|from| {
         let model = from.model()?;
         let binding = &from.binding.name;

@@ -95,6 +95,7 @@ pub(super) fn dialect_options(dialect: &Dialect) -> String {
     let mut add = |name: &str, value: String| {
         let _ = write!(options, " --{name} {}", quoted(&value));
     };
+
     if let Some(delimiter) = dialect.delimiter {
         add("delimiter", delimiter.into());
     }

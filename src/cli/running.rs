@@ -1,4 +1,5 @@
-//! A running node together with its client server.
+//! A running node together with its client server and its connectors. `embergrid node` and the demo both use
+//! it, so that these parts start and stop in the same order.
 
 use embergrid_connectors::Connectors;
 use embergrid_node::runtime::{self, Grid, Node};
@@ -30,10 +31,14 @@ impl Running {
         let options = runtime::Options { connectors: connectors.support(), ..options };
         let node = server.until_started(options.waiting.subscribe(), Node::start(options)).await?;
         let grid = node.grid();
+
+        // If one of these steps fails, the node has already started, and must be shut down again.
         let prepared = async {
             grid.add_given_administrator().await?;
             let risk = exposure.check(grid.catalog().has_users(), server.requires_tls())?;
-            risk.into_iter().for_each(|risk| tracing::warn!("{risk}"));
+            if let Some(risk) = risk {
+                tracing::warn!("{risk}");
+            }
             Connectors::start(&grid, connectors)
         };
         let connectors = match prepared.await {
@@ -44,6 +49,7 @@ impl Running {
                 return Err(refusal);
             }
         };
+
         let server = server.with_connectors(connectors.host(&grid));
         let (stop, stopped) = oneshot::channel();
         // Dropping the sender also stops the server.

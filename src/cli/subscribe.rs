@@ -1,4 +1,7 @@
-//! `embergrid subscribe`
+//! `embergrid subscribe`: prints a snapshot of a map's matching rows, and then their changes.
+//!
+//! An event is either the change of a row or a marker, which has no key and reports on the subscription
+//! itself. A token is a position in the stream, from which `--from` resumes.
 
 use std::time::Duration;
 
@@ -76,6 +79,8 @@ impl Subscribe {
             () = interrupt.wait() => return Ok(()),
         };
 
+        // Printing blocks if nobody reads stdout, so a separate task watches for the end, and exits the
+        // process if the command does not return in time.
         let (ended, end) = oneshot::channel();
         tokio::spawn(async move {
             tokio::select! {
@@ -130,7 +135,10 @@ impl Subscribe {
                 }
                 Err(error) => return Err(error.into()),
             };
-            left -= u64::from(event.key.is_some());
+
+            if event.key.is_some() {
+                left -= 1;
+            }
             print(env, &event)?;
         }
         Ok(())
@@ -161,6 +169,7 @@ fn print_change(env: &CommandEnv, key: &Key, event: &Event) -> Result {
         (None, Some(cause)) => format!("{name} {key} cause={}", cause.name()),
         (None, None) => format!("{name} {key}"),
     };
+
     let new = event.row.as_ref().map(Stored::of_row).transpose()?;
     let change =
         Change::new(event.partition, event.version, new, Old::of_row(event.old.as_ref())?, event.cause);
@@ -179,11 +188,13 @@ fn print_marker(env: &CommandEnv, event: &Event) -> Result {
             format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")
         }
         EventKind::Unavailable => format!(
-            "{name}: partition {} cannot be read, and its changes will follow later; see `embergrid cluster status`",
+            "{name}: partition {} cannot be read, and its changes will follow later; see \
+             `embergrid cluster status`",
             event.partition
         ),
         _ => name.to_owned(),
     };
+
     let object = json!({
         "event": name,
         "key": null,

@@ -12,21 +12,21 @@ const GIVEN: &str = "EMBERGRID_ADMIN_TOKEN_FILE";
 
 /// The token in `EMBERGRID_TOKEN`, and the file that `EMBERGRID_TOKEN_FILE` names.
 ///
-/// A container sets that variable to the path where its node would write a token, and the node writes none if
-/// the operator supplied one. The operator's file is used in that case.
+/// A container sets that variable to the path where its node would write a token, `admin.token`, and the node
+/// writes none if the operator supplied one. The operator's file is used in that case.
 pub(super) fn find(
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<(Option<AccessToken>, Option<PathBuf>)> {
-    let set = |name| variable(name).filter(|value| !value.is_empty());
-    let token = set(TOKEN)
+    let non_empty = |name| variable(name).filter(|value| !value.is_empty());
+    let token = non_empty(TOKEN)
         .map(|text| text.to_string_lossy().trim().parse().map_err(|error: Error| error.within(TOKEN)));
-    let file = set(FILE).map(PathBuf::from).map(|file| {
-        if file.exists() || !file.ends_with("admin.token") {
-            file
-        } else {
-            set(GIVEN).map_or(file, PathBuf::from)
-        }
-    });
+
+    let mut file = non_empty(FILE).map(PathBuf::from);
+    let is_unwritten = file.as_ref().is_some_and(|file| !file.exists() && file.ends_with("admin.token"));
+    if is_unwritten && let Some(given) = non_empty(GIVEN) {
+        file = Some(PathBuf::from(given));
+    }
+
     Ok((token.transpose()?, file))
 }
 

@@ -15,6 +15,7 @@ const SYSTEM: &str = "system";
 /// `None` (no TLS) without `ca`.
 pub(super) fn read(ca: Option<&Path>, variable: impl Fn(&str) -> Option<OsString>) -> Result<Option<Tls>> {
     let Some(ca) = ca.filter(|ca| !ca.as_os_str().is_empty()) else { return Ok(None) };
+
     let file = |path: &Path| {
         check_local_path(path).and_then(|()| fs::read(path).map_err(|error| unreadable(path, &error)))
     };
@@ -22,6 +23,7 @@ pub(super) fn read(ca: Option<&Path>, variable: impl Fn(&str) -> Option<OsString
         true => Tls::trusting_system(),
         false => Tls::trusting(file(ca)?).map_err(|error| error.within(ca.display()))?,
     };
+
     let set = |name| variable(name).filter(|value| !value.is_empty());
     match (set(CERTIFICATE), set(KEY)) {
         (None, None) => Ok(Some(tls)),

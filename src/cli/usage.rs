@@ -1,4 +1,7 @@
 //! Reports argument errors and prints requested help.
+//!
+//! Clap would print these itself and exit. They pass through [`Usage`] instead, so that with `--json` a usage
+//! error has the same JSON form as every other error.
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
@@ -22,8 +25,8 @@ impl Usage {
 
     /// Prints the help on stdout or the error on stderr, and returns the exit code, 0 or 2.
     pub fn report(self) -> ExitCode {
-        let asked = matches!(self.error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-        if self.json && !asked {
+        let was_requested = matches!(self.error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+        if self.json && !was_requested {
             let text = self.error.render().to_string();
             let (message, hint) = split(&text);
             Output::new(true).error(&Error::invalid(message.to_owned()).hint(hint.to_owned()));
@@ -31,7 +34,8 @@ impl Usage {
             // If the stream is closed, there is nowhere to report the error.
             let _ = self.error.print();
         }
-        if asked { ExitCode::SUCCESS } else { ExitCode::from(2) }
+
+        if was_requested { ExitCode::SUCCESS } else { ExitCode::from(2) }
     }
 }
 
@@ -45,7 +49,11 @@ pub(super) fn refuse_urls(matches: &ArgMatches) -> Result<(), clap::Error> {
             format!("{}\n\n{}\n", error.message, error.hint.unwrap_or_default()),
         )
     })?;
-    matches.subcommand().map_or(Ok(()), |(_, matches)| refuse_urls(matches))
+
+    match matches.subcommand() {
+        Some((_, matches)) => refuse_urls(matches),
+        None => Ok(()),
+    }
 }
 
 /// Splits clap's text into the error (its first paragraph) and a hint (the usage and the pointer to
@@ -61,7 +69,8 @@ mod tests {
 
     #[test]
     fn the_message_is_the_first_paragraph() {
-        let text = "error: unexpected argument '--x' found\n\nUsage: embergrid map list\n\nFor more, try '--help'.\n";
+        let text = "error: unexpected argument '--x' found\n\nUsage: embergrid map list\n\n\
+                    For more, try '--help'.\n";
         assert_eq!(
             split(text),
             ("unexpected argument '--x' found", "Usage: embergrid map list\n\nFor more, try '--help'.")

@@ -1,4 +1,7 @@
 //! The location of a backup: a directory on this machine, or a prefix in S3.
+//!
+//! The `backup`, `backup verify` and `restore` commands turn their argument into a [`Location`], and the
+//! client then reads and writes the backup's files through it, whichever kind it is.
 
 use std::path::Path;
 
@@ -20,7 +23,8 @@ impl Location {
             // A guess at a command, such as `backup list`, must not leave all rows in a new directory.
             None if location.chars().all(char::is_alphabetic) => {
                 Err(Error::invalid(format!("`embergrid backup` has no command `{location}`")).hint(format!(
-                    "to back up into that directory, write `./{location}`; `embergrid get backup` shows the scheduled backups"
+                    "to back up into that directory, write `./{location}`; `embergrid get backup` shows the \
+                     scheduled backups"
                 )))
             }
             None => BackupDirectory::create(Path::new(location)).await.map(Location::Directory),
@@ -41,6 +45,7 @@ impl Location {
             }
             return BackupReader::open(Location::Directory(BackupDirectory::open(path)?)).await;
         };
+
         if !archive.is_complete().await?
             && let Some(newest) = archive.newest_scheduled().await?
         {

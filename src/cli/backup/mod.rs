@@ -1,4 +1,7 @@
-//! `embergrid backup`
+//! `embergrid backup`: copies a running cluster's data to a directory or to S3.
+//!
+//! The client library does the copying. This file adds the progress bar and the final report, which
+//! `backup verify` and `restore` share.
 
 mod location;
 mod verify;
@@ -39,12 +42,15 @@ impl Backup {
         if let Some(Command::Verify(command)) = self.command {
             return command.run(env).await;
         }
+
         let client = env.connect().await?;
         let store = Location::create(&self.location.unwrap_or_default()).await?;
+
         let bar = env.output.progress(None, "bytes");
         let written = client.backup_to(&store, self.skip_lost, |bytes| bar.inc(bytes)).await;
         let total = bar.position();
         bar.finish_and_clear();
+
         let text = format!("{} written to {}", bytes(total), store.location());
         answer(env, &written?, json!({ "location": store.location(), "bytes": total }), text)
     }
@@ -63,7 +69,8 @@ pub(super) fn answer(
     }
     for model in &summary.skipped_models {
         text += &format!(
-            "\nthe backup is missing the file of the model {model}: it is unavailable until it is deployed again"
+            "\nthe backup is missing the file of the model {model}: it is unavailable until it is deployed \
+             again"
         );
     }
     for map in &summary.awaiting_backfill {
@@ -76,6 +83,7 @@ pub(super) fn answer(
             "\nan erasure in {map} was unfinished: after a restore, run `embergrid map erase` again"
         );
     }
+
     object["partly_erased"] = json!(summary.partly_erased);
     object["skipped_partitions"] = json!(summary.skipped_partitions);
     object["skipped_models"] = json!(summary.skipped_models);

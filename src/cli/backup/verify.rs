@@ -1,4 +1,4 @@
-//! `embergrid backup verify`
+//! `embergrid backup verify`: reads every file of a backup and checks it, without a cluster.
 
 use clap::Args;
 use embergrid_service::backup::{Contents, Verification};
@@ -21,6 +21,7 @@ pub(super) struct Verify {
 impl Verify {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let backup = Location::open(&self.location).await?;
+
         let mut verification = Verification::default();
         let bar = env.output.progress(None, "bytes");
         let mut total = 0;
@@ -31,6 +32,7 @@ impl Verify {
             verification.check(name, content)?;
         }
         bar.finish_and_clear();
+
         let Contents { taken_at, rows, users } = verification.finish()?;
         let mut text = format!(
             "the backup is intact: {}, taken at {taken_at}, with {}",

@@ -44,17 +44,19 @@ impl Answer {
         Answer { refused: refusal.is_some().into(), refusal }
     }
 
-    /// The outcome of a call with `asked` rows, each with its own result.
-    pub(super) fn of_all<T>(asked: u64, done: Result<Vec<Result<T>>>) -> Self {
-        match done {
-            Err(refusal) => Answer { refused: asked, refusal: Some(refusal) },
-            Ok(answers) => {
-                answers.into_iter().filter_map(Result::err).fold(Answer::default(), |sum, refusal| Answer {
-                    refused: sum.refused + 1,
-                    refusal: sum.refusal.or(Some(refusal)),
-                })
-            }
+    /// The outcome of a call with `row_count` rows, each with its own result.
+    pub(super) fn of_all<T>(row_count: u64, done: Result<Vec<Result<T>>>) -> Self {
+        let results = match done {
+            Ok(results) => results,
+            Err(refusal) => return Answer { refused: row_count, refusal: Some(refusal) },
+        };
+
+        let mut answer = Answer::default();
+        for refusal in results.into_iter().filter_map(Result::err) {
+            answer.refused += 1;
+            answer.refusal.get_or_insert(refusal);
         }
+        answer
     }
 }
 
@@ -105,6 +107,7 @@ struct Pace {
 }
 
 impl Pace {
+    /// The time at which the call that begins with `row` is due.
     fn at(&self, row: u64) -> Instant {
         self.start + Duration::from_secs_f64(row as f64 / self.rows_per_s)
     }
@@ -136,11 +139,13 @@ pub(super) async fn drive<W: Work>(
         Arc::new(Tickets { next: AtomicU64::new(0), rows: load.requests, batch: load.batch as u64 });
     let start = now();
     let cpu_before = cpu_us();
+
     let pace = load.rate.map(|rows_per_s| Arc::new(Pace { start, rows_per_s, due: Semaphore::new(0) }));
     if let Some(pace) = pace.clone() {
         let tickets = Arc::clone(&tickets);
         tokio::task::spawn_blocking(move || pace.run(&tickets));
     }
+
     let mut callers = JoinSet::new();
     for _ in 0..load.callers {
         let caller = Caller {
@@ -151,6 +156,9 @@ pub(super) async fn drive<W: Work>(
         };
         callers.spawn(caller.run());
     }
+
+    // An interrupt only stops new calls. This future never completes, so the callers finish the calls in
+    // flight and their measurements are kept.
     let stop = async {
         interrupt.wait().await;
         tickets.stop();
@@ -191,14 +199,17 @@ impl<W: Work> Caller<W> {
                 let Ok(permit) = pace.due.acquire().await else { return tally };
                 permit.forget();
             }
+
             let Some(rows) = self.tickets.take() else { return tally };
             let due = self.pace.as_ref().map_or_else(now, |pace| pace.at(rows.start));
-            let asked = rows.end - rows.start;
-            let last = rows.end == self.tickets.rows;
+            let row_count = rows.end - rows.start;
+            let is_last = rows.end == self.tickets.rows;
             let answer = self.work.call(rows).await;
-            tally.add(asked, due.elapsed(), answer);
-            self.progress.inc(asked);
-            if let Some(pace) = self.pace.as_ref().filter(|_| last) {
+            tally.add(row_count, due.elapsed(), answer);
+            self.progress.inc(row_count);
+
+            // No more permits will come, so wake the callers that still wait for one.
+            if is_last && let Some(pace) = &self.pace {
                 pace.due.close();
             }
         }
@@ -206,12 +217,13 @@ impl<W: Work> Caller<W> {
 }
 
 impl Tally {
-    fn add(&mut self, asked: u64, took: Duration, answer: Answer) {
-        self.rows += asked - answer.refused;
+    fn add(&mut self, row_count: u64, took: Duration, answer: Answer) {
+        self.rows += row_count - answer.refused;
         self.refused += answer.refused;
         self.refusal = self.refusal.take().or(answer.refusal);
+
         // Skip fully refused calls: refusals are fast and would make the latency look better.
-        if answer.refused < asked {
+        if answer.refused < row_count {
             self.latency.saturating_record(took.as_nanos().try_into().unwrap_or(u64::MAX));
         }
     }
@@ -224,7 +236,7 @@ impl Measured {
             all.rows += tally.rows;
             all.refused += tally.refused;
             all.refusal = all.refusal.or(tally.refusal);
-            // Both have the same bounds.
+            // Adding cannot fail, because both histograms have the same bounds.
             let _ = all.latency.add(&tally.latency);
         }
         all

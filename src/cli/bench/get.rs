@@ -1,4 +1,4 @@
-//! `embergrid bench get`
+//! `embergrid bench get`: measures reads of a plain map, which holds opaque bytes and has no model.
 
 use std::ops::Range;
 
@@ -42,17 +42,21 @@ struct Reads {
 impl Work for Reads {
     async fn call(&self, rows: Range<u64>) -> Answer {
         let key = |row: u64| (row % self.keys) as i64;
-        let asked = rows.end - rows.start;
-        if asked == 1 {
-            return Answer::of(self.map.get_raw(key(rows.start)).await.and_then(there));
+        let row_count = rows.end - rows.start;
+        if row_count == 1 {
+            return Answer::of(self.map.get_raw(key(rows.start)).await.and_then(require_row));
         }
+
         let read = self.map.get_all_raw(rows.map(key)).await;
-        Answer::of_all(asked, read.map(|rows| rows.into_iter().map(|row| row.and_then(there)).collect()))
+        Answer::of_all(
+            row_count,
+            read.map(|rows| rows.into_iter().map(|row| row.and_then(require_row)).collect()),
+        )
     }
 }
 
 /// Treats a missing row as an error, because every key was written before the run.
-fn there(row: Option<Row>) -> embergrid_types::Result<Row> {
+fn require_row(row: Option<Row>) -> embergrid_types::Result<Row> {
     row.ok_or_else(|| {
         Error::not_found("a value that was written is missing").hint("was the map dropped during the run?")
     })

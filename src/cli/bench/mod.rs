@@ -1,4 +1,7 @@
 //! `embergrid bench`: the load generator.
+//!
+//! Each subcommand prepares a map and defines one call as a [`Work`]. [`measure`] then repeats that call from
+//! many concurrent callers, and prints the throughput and latency.
 
 use std::sync::Arc;
 
@@ -51,6 +54,7 @@ async fn measure<W: Work>(env: &CommandEnv, load: &Load, work: W) -> Result {
     let progress = env.output.progress(Some(load.requests), "rows");
     let measured = drive(Arc::new(work), load, Interrupt::listen()?, &progress).await;
     progress.finish_and_clear();
+
     if let Some(refusal) = &measured.refusal {
         env.output.note(format_args!(
             "{} rows were refused or not answered; first error: {}",

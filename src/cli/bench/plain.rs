@@ -1,4 +1,4 @@
-//! The plain map that `bench set` writes and `bench get` reads.
+//! The map that `bench set` writes and `bench get` reads. It is a plain map: its values are opaque bytes.
 
 use bytes::Bytes;
 use embergrid_client::Map;
@@ -39,11 +39,12 @@ pub(super) fn value(bytes: usize) -> Result<Bytes> {
     Ok((0..bytes).map(|at| (at * 37 + 11) as u8).collect::<Vec<_>>().into())
 }
 
-/// Writes every key that a run reads; not measured.
+/// Writes every key that a run reads, unless the map has enough rows already. This is not measured.
 pub(super) async fn fill(map: &Map, keys: u64, value: &Bytes) -> Result {
     if map.size().await? >= keys {
         return Ok(());
     }
+
     for first in (0..keys).step_by(BATCH as usize) {
         let batch = (first..keys.min(first + BATCH)).map(|key| (key as i64, value.clone()));
         for put in map.put_all_raw(batch).await? {

@@ -1,4 +1,7 @@
-//! `embergrid bench score`
+//! `embergrid bench score`: measures writes that a model scores before they are acknowledged.
+//!
+//! The rows of a file are encoded in advance, so that parsing is not measured, and are then written
+//! round-robin.
 
 use std::{ops::Range, path::PathBuf};
 
@@ -19,9 +22,8 @@ use crate::{command_env::CommandEnv, failure::Result};
 /// Benchmark scored writes with rows from a file. Every row is scored before it is acknowledged, even if the
 /// map already has it.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  embergrid bench score --map payments --rows payments.csv --key id --requests 100000 --batch 64"
-)]
+#[command(after_help = "Example:\n  embergrid bench score --map payments --rows payments.csv --key id \
+                  --requests 100000 --batch 64")]
 pub(super) struct Score {
     /// A map with a binding.
     #[arg(long)]
@@ -51,6 +53,7 @@ impl Score {
             .hint("apply one: `embergrid binding apply FILE`")
             .into());
         }
+
         let shape = Shape {
             schema: description.require_schema()?.clone(),
             key: self.key,
@@ -67,6 +70,7 @@ impl Score {
         if rows.is_empty() {
             return Err(Error::invalid(format!("{}: the file has no rows", self.rows.display())).into());
         }
+
         measure(env, &self.load, Scores { map, rows }).await
     }
 }
@@ -84,6 +88,7 @@ impl Work for Scores {
             let (key, value) = row(rows.start);
             return Answer::of(self.map.rescore_raw(key, value.clone()).await.and_then(scored));
         }
+
         let written = self.map.rescore_all_raw(rows.map(row).map(|(key, value)| (key, value.clone()))).await;
         Answer::of_all(asked, written.map(|puts| puts.into_iter().map(|put| put.and_then(scored)).collect()))
     }

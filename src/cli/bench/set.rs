@@ -1,4 +1,4 @@
-//! `embergrid bench set`
+//! `embergrid bench set`: measures writes to a plain map, which holds opaque bytes and has no model.
 
 use std::ops::Range;
 
@@ -42,11 +42,12 @@ struct Writes {
 impl Work for Writes {
     async fn call(&self, rows: Range<u64>) -> Answer {
         let key = |row: u64| (row % self.keys) as i64;
-        let asked = rows.end - rows.start;
-        if asked == 1 {
+        let row_count = rows.end - rows.start;
+        if row_count == 1 {
             return Answer::of(self.map.set_raw(key(rows.start), self.value.clone()).await);
         }
+
         let entries = rows.map(|row| (key(row), self.value.clone()));
-        Answer::of_all(asked, self.map.put_all_raw(entries).await)
+        Answer::of_all(row_count, self.map.put_all_raw(entries).await)
     }
 }

@@ -1,4 +1,5 @@
-//! `embergrid binding apply`
+//! `embergrid binding apply`: creates or changes a binding, which scores each row written to a map with a
+//! model, decides an outcome by rules, or both.
 
 use std::path::PathBuf;
 
@@ -32,26 +33,37 @@ impl Apply {
         let (applied, unscored) = env.connect().await?.apply_binding_with(&definition, self.force).await?;
         let binding = applied.resource.typed::<BindingSpec>()?;
         let Resource { name, spec, status, .. } = &binding;
+
         let job = format!("job score {} --binding {name}", spec.map);
         let object =
             json!({ "resource": binding, "unscored": unscored, "job": job, "changes": applied.changes });
-        let scores = spec.model_name().zip(status.model_version).map(|(model, version)| {
+
+        let mut lines = Vec::new();
+        if let Some(model) = spec.model_name()
+            && let Some(version) = status.model_version
+        {
             let map = &spec.map;
             let unscored = count(unscored);
-            format!("{name} scores {map} with {model} version {version}; stored rows without its score: {unscored}")
-        });
-        let decides = spec.decision.as_ref().map(|decision| {
-            format!(
+            lines.push(format!(
+                "{name} scores {map} with {model} version {version}; stored rows without its score: \
+                 {unscored}"
+            ));
+        }
+        if let Some(decision) = &spec.decision {
+            lines.push(format!(
                 "{name} decides the column {} of {}, as revision {}",
                 decision.column, spec.map, status.revision
-            )
-        });
-        let text = scores.into_iter().chain(decides).collect::<Vec<_>>().join("\n");
-        env.output.answer(&object, text)?;
-        applied.changes.iter().for_each(|change| env.output.note(change));
+            ));
+        }
+        env.output.answer(&object, lines.join("\n"))?;
+
+        for change in &applied.changes {
+            env.output.note(change);
+        }
         if unscored > 0 {
             env.output.note(format_args!(
-                "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores them, but keeps the scores behind decisions"
+                "this counts rows that were refused, or scored by a former definition, too; \
+                 `embergrid {job}` scores them, but keeps the scores behind decisions"
             ));
         }
         Ok(())

@@ -1,4 +1,8 @@
-//! `embergrid binding compare` and `backtest`, and `embergrid job report`
+//! `embergrid binding compare`, `embergrid binding backtest` and `embergrid job report`.
+//!
+//! All three print a [`Comparison`] of a binding's candidate (a new model or new rules on trial) with a
+//! baseline. `compare` reports on live writes, `backtest` starts a job over stored rows, and `job report`
+//! fetches the result of such a job.
 
 use std::path::PathBuf;
 
@@ -34,9 +38,8 @@ pub(super) struct Compare {
 /// Without --model and --file it tests the binding's candidate, or else its stable revision. It is a job,
 /// which continues if this command ends: `embergrid job report` then has the result.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  embergrid binding backtest fraud --model payments@2 --label \"is_fraud is true\""
-)]
+#[command(after_help = "Example:\n  embergrid binding backtest fraud --model payments@2 \
+                  --label \"is_fraud is true\"")]
 pub(super) struct Backtest {
     /// The binding's name.
     name: String,
@@ -73,10 +76,9 @@ pub(super) struct Backtest {
 
 impl Compare {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
-        print(
-            env,
-            &env.connect().await?.call(admin::Compare { binding: self.name, since: self.since }).await?,
-        )
+        let client = env.connect().await?;
+        let comparison = client.call(admin::Compare { binding: self.name, since: self.since }).await?;
+        print(env, &comparison)
     }
 }
 
@@ -98,12 +100,14 @@ impl Backtest {
             threshold,
             sum,
         };
+
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
         let job = client.call(request).await?;
         if detach {
             return watch(env, client, job, None).await;
         }
+
         let job = follow(env, client, job, interrupt).await?;
         if job.state.is_over() { Report { job: job.job }.run(env).await } else { check_outcome(&job) }
     }
@@ -125,6 +129,8 @@ impl Report {
 
 fn print(env: &CommandEnv, report: &Comparison) -> Result {
     env.output.answer(report, comparison_text::text(report))?;
-    report.warnings.iter().for_each(|warning| env.output.note(format_args!("warning: {warning}")));
+    for warning in &report.warnings {
+        env.output.note(format_args!("warning: {warning}"));
+    }
     Ok(())
 }

@@ -1,4 +1,8 @@
-//! A comparison as tables.
+//! Formats the report of `binding compare` and `binding backtest` as text.
+//!
+//! The report has two sides: the candidate, a new model or new rules on trial, and the baseline that it would
+//! replace. The text is a headline, tables that compare the sides, and their quality if the rows have labels.
+//! Empty tables are left out.
 
 use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
 
@@ -22,7 +26,8 @@ fn headline(report: &Comparison) -> String {
         text += &format!(", {changed} with another outcome");
     }
     if report.canary.is_some() && report.skipped > 0 {
-        text += "\nskipped: besides any rows named in a warning, the shadow skips rows when it needs over 10 % of a core, and drops its queue at each rollout step";
+        text += "\nskipped: besides any rows named in a warning, the shadow skips rows when it needs over \
+                 10 % of a core, and drops its queue at each rollout step";
     }
     if let Some(CanaryTraffic { rows: rows @ 1.., failed, late }) = report.canary {
         text += &format!("\ncanary: {} rows, {} failed, {} late", count(rows), count(failed), count(late));
@@ -30,9 +35,11 @@ fn headline(report: &Comparison) -> String {
     text
 }
 
+/// The tables of the two sides, their score quantiles, their decisions and their rules.
 fn tables(report: &Comparison) -> [Option<String>; 4] {
     let baseline = if report.baseline.revision.is_some() { "baseline (stable)" } else { "baseline (served)" };
     let sides = [(baseline, &report.baseline), ("candidate", &report.candidate)];
+
     [
         table(["SIDE", "REVISION", "MODEL", "COST/ROW", "FAILED", "ERROR"], &sides, |(name, side)| {
             let cost = cell(side.cost_us.map(|us| format!("{} µs", significant(us))));
@@ -55,6 +62,7 @@ fn tables(report: &Comparison) -> [Option<String>; 4] {
     ]
 }
 
+/// The number of rows for each pair of a baseline outcome and a candidate outcome.
 fn decisions(report: &Comparison) -> Option<String> {
     let cells = |row: &DecisionPair| {
         [row.column.clone(), row.baseline.clone(), row.candidate.clone(), count(row.rows)]
@@ -68,6 +76,7 @@ fn decisions(report: &Comparison) -> Option<String> {
     })
 }
 
+/// The sections that judge both sides against the labels, which are the known true classes.
 fn quality(quality: &Quality) -> [Option<String>; 4] {
     let [labelled, positives, unlabelled] =
         [quality.labelled, quality.positives, quality.unlabelled].map(count);
@@ -75,6 +84,7 @@ fn quality(quality: &Quality) -> [Option<String>; 4] {
         .score
         .as_ref()
         .map(|score| format!("; precision and recall of {score} >= {}", quality.threshold));
+
     [
         Some(format!(
             "labels: {labelled} rows, {positives} positive; {unlabelled} without a label{}",
@@ -113,15 +123,21 @@ fn quality(quality: &Quality) -> [Option<String>; 4] {
     ]
 }
 
-/// None without rows.
+/// Formats a table with one line for each of `rows`. Returns `None` if there are none.
 fn table<T, const N: usize>(
     heading: [&'static str; N],
     rows: &[T],
     cells: impl Fn(&T) -> [String; N],
 ) -> Option<String> {
+    if rows.is_empty() {
+        return None;
+    }
+
     let mut table = Table::new(heading);
-    rows.iter().for_each(|row| table.row(cells(row)));
-    (!rows.is_empty()).then(|| table.to_string())
+    for row in rows {
+        table.row(cells(row));
+    }
+    Some(table.to_string())
 }
 
 fn cell(value: Option<impl ToString>) -> String {
@@ -132,7 +148,7 @@ fn share(value: Option<f64>) -> String {
     cell(value.map(|value| format!("{value:.4}")))
 }
 
-/// Most scores of a rare class would show as 0.000.
+/// Formats a score. Small ones get an exponent, because most scores of a rare class would show as 0.000.
 fn score(value: f64) -> String {
     if value != 0.0 && value.abs() < 0.01 { format!("{value:.1e}") } else { significant(value) }
 }

@@ -1,4 +1,4 @@
-//! `embergrid binding delete`
+//! `embergrid binding delete`: removes a binding, so that writes to its map are no longer scored by it.
 
 use clap::Args;
 use serde_json::json;

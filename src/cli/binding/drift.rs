@@ -1,4 +1,8 @@
-//! `embergrid binding drift`
+//! `embergrid binding drift`: shows how far the data that a binding scores has moved from its reference data,
+//! or sets that reference.
+//!
+//! The cluster computes the statistics, and this file formats them. In the tables, PSI is the population
+//! stability index, KS the Kolmogorov-Smirnov statistic, and FOLD the fold change of a share.
 
 use clap::Args;
 use embergrid_api::{admin, report::drift::DriftReport};
@@ -30,7 +34,8 @@ impl Drift {
         let Drift { name: binding, condition, params, set_reference, candidate } = self;
         let parameters = params.parameters()?;
         let client = env.connect().await?;
-        if let Some(condition) = condition.clone().filter(|_| set_reference) {
+
+        if set_reference && let Some(condition) = condition.clone() {
             let set =
                 client.call(admin::SetDriftReference { binding, condition, parameters, candidate }).await?;
             let text = format!(
@@ -40,6 +45,7 @@ impl Drift {
             );
             return Ok(env.output.answer(&set, text)?);
         }
+
         let report = client
             .call(admin::Drift { binding, condition: condition.clone(), parameters, candidate })
             .await?;
@@ -51,8 +57,11 @@ impl Drift {
             count(report.reference_rows),
             sections(&report).join("\n\n")
         );
+
         env.output.answer(&report, text)?;
-        report.warnings.iter().for_each(|warning| env.output.note(format_args!("warning: {warning}")));
+        for warning in &report.warnings {
+            env.output.note(format_args!("warning: {warning}"));
+        }
         Ok(())
     }
 }
@@ -62,15 +71,23 @@ fn title(binding: &str, model: Option<&str>) -> String {
 }
 
 fn sections(report: &DriftReport) -> Vec<String> {
-    let list =
-        |title: &str, names: &[String]| (!names.is_empty()).then(|| format!("{title}: {}", names.join(", ")));
-    let sections = [
-        (!report.variables.is_empty()).then(|| variables(report).to_string()),
-        (!report.shares.is_empty()).then(|| shares(report).to_string()),
-        list("left out, as periodic functions of time", &report.time_only),
-        list("drifted", &report.drifted()),
-    ];
-    sections.iter().flatten().map(|section| section.trim_end().to_owned()).collect()
+    let mut sections = Vec::new();
+    if !report.variables.is_empty() {
+        sections.push(variables(report).to_string());
+    }
+    if !report.shares.is_empty() {
+        sections.push(shares(report).to_string());
+    }
+
+    let mut add_list = |title: &str, names: &[String]| {
+        if !names.is_empty() {
+            sections.push(format!("{title}: {}", names.join(", ")));
+        }
+    };
+    add_list("left out, as periodic functions of time", &report.time_only);
+    add_list("drifted", &report.drifted());
+
+    sections.iter().map(|section| section.trim_end().to_owned()).collect()
 }
 
 fn number(value: Option<f64>, decimals: usize) -> String {
@@ -120,13 +137,10 @@ fn variables(report: &DriftReport) -> Table {
             percent(Some(variable.reference_null_ratio)),
             percent(variable.unseen_ratio),
             number(variable.fold_change, 1),
-            variable.changed.as_ref().map_or("-".to_owned(), |it| {
-                format!(
-                    "{}: from {} to {}",
-                    it.label,
-                    percent(Some(it.reference_share)),
-                    percent(Some(it.share))
-                )
+            variable.changed.as_ref().map_or("-".to_owned(), |change| {
+                let before = percent(Some(change.reference_share));
+                let after = percent(Some(change.share));
+                format!("{}: from {} to {}", change.label, before, after)
             }),
         ]);
     }

@@ -1,4 +1,4 @@
-//! `embergrid binding list`
+//! `embergrid binding list`: prints a table of the bindings, which say which model scores which map.
 
 use std::collections::BTreeMap;
 

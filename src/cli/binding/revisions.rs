@@ -1,4 +1,5 @@
-//! `embergrid binding revisions`
+//! `embergrid binding revisions`: lists the numbered definitions that a binding has had, or prints one of
+//! them as a binding file.
 
 use clap::Args;
 use embergrid_api::{
@@ -34,10 +35,13 @@ impl Revisions {
         let Some(number) = self.revision else {
             return Ok(env.output.answer(&log, table(&log.revisions))?);
         };
+
         let revision = log.revisions.iter().find(|one| one.revision == number).ok_or_else(|| {
             Error::not_found(format!("the binding `{}` has no revision {number}", self.name))
                 .hint("without `--revision`, this lists those that are kept")
         })?;
+
+        // The file names the model version that the revision ran, even if its spec named an alias.
         let model = revision.model.as_deref().map(str::parse).transpose()?;
         let spec = Json::of(&BindingSpec { model, ..revision.spec.parse()? });
         let section = toml_section(&format!("binding.{}", self.name), &spec)?;

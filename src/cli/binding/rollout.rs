@@ -1,4 +1,8 @@
-//! `embergrid binding shadow`, `canary`, `promote` and `rollback`
+//! `embergrid binding shadow`, `canary`, `promote` and `rollback`: the steps of a rollout.
+//!
+//! A new revision of a binding, the candidate, is tried beside the stable one that serves the writes. As a
+//! shadow it serves no row, and as a canary it serves some entities. It is then promoted to be the stable
+//! revision, or rolled back. Each command is one admin call.
 
 use std::path::PathBuf;
 
@@ -108,9 +112,11 @@ impl Rollback {
     }
 }
 
+/// Makes the call, and prints the binding's stable revision and candidate after it.
 async fn send(env: &CommandEnv, request: impl AdminCall<Reply = Applied>) -> Result {
     let applied = env.connect().await?.call(request).await?;
     let status: BindingStatus = applied.resource.status.parse()?;
+
     let candidate = status.candidate.map_or("none".to_owned(), |candidate| candidate.to_string());
     let head = format!(
         "binding {}: {}; stable: revision {}; candidate: {candidate}",

@@ -1,4 +1,5 @@
-//! `embergrid cluster ca`
+//! `embergrid cluster ca`: prints, renews or switches the certificate authority that signs the nodes' TLS
+//! certificates.
 
 use clap::Args;
 use embergrid_api::admin;
@@ -31,6 +32,7 @@ impl Ca {
             .hint("run this on a node's own machine, for example: docker exec NODE embergrid cluster ca")
             .into());
         }
+
         let client = env.connect().await?;
         let trusted = match self {
             Ca { renew: true, .. } => client.call(admin::RenewAuthority {}).await?,

@@ -1,4 +1,8 @@
 //! Clock warnings of `embergrid cluster status`.
+//!
+//! Cluster time is the time of day that most nodes' clocks agree on. Partition time is cluster time as a
+//! partition's writes have recorded it. It never moves back by itself, so it stays ahead after a fast clock
+//! is corrected.
 
 use embergrid_client::report::status::NodeStatus;
 use embergrid_types::rough_duration;
@@ -6,10 +10,11 @@ use embergrid_types::rough_duration;
 /// Warnings about a node's clock, each preceded by a newline.
 pub(super) fn notices(node: &NodeStatus) -> String {
     let (Some(clock), name) = (&node.clock, &node.name) else { return String::new() };
+
     let mut text = match clock.skew_ms {
         None => format!(
-            "\n{name} does not know the time, because no other clock confirms its own: start the other nodes or correct the \
-             clocks; if its clock is correct, run `embergrid cluster reset-time` against it"
+            "\n{name} does not know the time, because no other clock confirms its own: start the other nodes \
+             or correct the clocks; if its clock is correct, run `embergrid cluster reset-time` against it"
         ),
         Some(ms) if clock.wrong => format!(
             "\nthe clock of {name} is {} {} cluster time, and is ignored: correct it",
@@ -18,9 +23,11 @@ pub(super) fn notices(node: &NodeStatus) -> String {
         ),
         Some(_) => String::new(),
     };
+
     if clock.partitions_ahead_ms > 0 {
         text.push_str(&format!(
-            "\npartition time at {name} is {} ahead of the clock: `embergrid cluster reset-time` sets it back",
+            "\npartition time at {name} is {} ahead of the clock: `embergrid cluster reset-time` sets it \
+             back",
             rough_duration(clock.partitions_ahead_ms)
         ));
     }

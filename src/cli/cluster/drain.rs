@@ -1,4 +1,5 @@
-//! `embergrid cluster drain`
+//! `embergrid cluster drain`: asks the cluster to move all replicas off a node, and polls the node's status
+//! until that is done.
 
 use std::time::Duration;
 
@@ -32,10 +33,12 @@ impl Drain {
         let client = env.connect().await?;
         let mut interrupt = Interrupt::listen()?;
         let id = client.call(admin::DrainNode { node: self.node }).await?.id;
+
         let node = tokio::select! {
             node = wait(env, &client, &id) => node?,
             () = interrupt.wait() => node_status(&client, &id).await?,
         };
+
         let text = match node.state.as_str() {
             "drained" => format!("{} is drained: it can be stopped", node.name),
             state => format!(
@@ -52,6 +55,7 @@ async fn wait(env: &CommandEnv, client: &Client, id: &str) -> Result<NodeStatus>
     let roles = |node: &NodeStatus| u64::from(node.primaries) * 2 + u64::from(node.backups);
     let first = node_status(client, id).await?;
     let progress = env.output.progress(Some(roles(&first)), "roles moved");
+
     loop {
         let node = node_status(client, id).await?;
         if node.state != "draining" {

@@ -1,4 +1,7 @@
-//! `embergrid cluster force-new`
+//! `embergrid cluster force-new`: the last resort after a majority of the nodes is lost for good.
+//!
+//! The command contacts no cluster. It rewrites the catalog (the cluster's metadata) in a stopped node's data
+//! directory, so that the node starts as the only member of a new cluster.
 
 use std::path::PathBuf;
 
@@ -39,6 +42,7 @@ impl ForceNew {
         let total = new.configurations().len();
         let lost = new.configurations().iter().filter(|held| held.is_lost()).count();
         let rows = format!("this directory has a current replica of {} of {total} partitions", total - lost);
+
         match self.give_up {
             Some(named) if named == old_id => {}
             Some(named) => {
@@ -56,6 +60,7 @@ impl ForceNew {
                 return Err(Failure::Usage(Error::invalid(loss).hint(hint)));
             }
         }
+
         survivor.force_new_cluster().await?;
         let mut text =
             format!("the node is the only member of the new cluster {new_id}; {rows}. Start it now");

@@ -1,4 +1,4 @@
-//! `embergrid cluster forget`
+//! `embergrid cluster forget`: removes a node that will not return from the cluster's members.
 
 use clap::Args;
 use embergrid_api::admin;

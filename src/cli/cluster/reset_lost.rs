@@ -1,4 +1,5 @@
-//! `embergrid cluster reset-lost`
+//! `embergrid cluster reset-lost`: accepts the loss of rows that no node has any more, so that their
+//! partitions serve again.
 
 use clap::Args;
 use embergrid_api::admin;
@@ -30,6 +31,8 @@ impl ResetLost {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         confirm(env.output, self.yes, "this permanently discards the missing rows of lost partitions")?;
         let client = env.connect().await?;
+
+        // `--map` does not narrow the reset. It only guards against losing rows of other maps unawares.
         if let Some(map) = &self.map {
             client.map(map).await?;
             let others = client.maps().await?.into_iter().filter(|other| other.name != *map).count();
@@ -41,6 +44,7 @@ impl ResetLost {
                 .into());
             }
         }
+
         let reset = client.call(admin::ResetLost { unavailable: self.unavailable }).await?;
         let text = match reset.partitions {
             0 => "no partition is lost".to_owned(),

@@ -1,4 +1,4 @@
-//! `embergrid cluster reset-time`
+//! `embergrid cluster reset-time`: moves the partitions' time back to the present after clocks ran ahead.
 
 use clap::Args;
 use embergrid_api::admin;

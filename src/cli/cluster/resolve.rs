@@ -1,4 +1,5 @@
-//! `embergrid cluster resolve`
+//! `embergrid cluster resolve`: lets the operator choose between two copies of a partition that each have
+//! writes which the other lacks.
 
 use clap::{Args, ValueEnum};
 use embergrid_api::admin;
@@ -41,6 +42,7 @@ impl Resolve {
             }
         };
         confirm(env.output, self.yes, loss)?;
+
         let keep = if self.keep == Keep::Returned { admin::Keep::Returned } else { admin::Keep::Current };
         let resolved = env.connect().await?.call(admin::Resolve { keep }).await?;
         let text = match resolved.partitions {

@@ -1,4 +1,12 @@
-//! `embergrid cluster status`
+//! `embergrid cluster status`: fetches one node's view of the cluster, and formats it for an operator.
+//!
+//! The text begins with the partition counts and one line for each problem, usually with its remedy. Tables
+//! of the nodes, their memory, the maps and optionally the partitions follow. Every notice begins with a
+//! newline, so that notices can simply be concatenated.
+//!
+//! The control group is the Raft group that orders changes of the cluster's metadata; its members are the
+//! voters. Each partition has a primary, backups that are in sync with it, and learners that are still being
+//! filled.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -83,6 +91,7 @@ fn text(status: &ClusterStatus) -> String {
         status.cluster, status.backup_count, status.min_in_sync
     );
     text.push_str(&health(status));
+
     text.push_str(&format!("\n\n{}", nodes(status)));
     text.push_str(&format!("\n\n{}", memory_owners(status)));
     if !status.maps.is_empty() {
@@ -106,53 +115,58 @@ fn health(status: &ClusterStatus) -> String {
         count(*unavailable),
         count(*lost)
     );
+
     if status.leader.is_none() {
         text.push_str(
-            "\nno control leader is known to the contacted node: it is cut off, or too few nodes are up; there is no \
-             failover, and definitions cannot be changed",
+            "\nno control leader is known to the contacted node: it is cut off, or too few nodes are up; \
+             there is no failover, and definitions cannot be changed",
         );
     }
     text.extend(votes_notice(status));
     text.extend(zones_notice(status));
     text.extend(status.foreign_seed.iter().map(|problem| format!("\n{problem}")));
+
     let learners: u32 = status.nodes.iter().map(|node| node.learners).sum();
     if learners > 0 {
         text.push_str(&format!("\n{learners} new replicas are syncing; each then becomes a backup"));
     }
     for model in &status.unavailable_models {
         text.push_str(&format!(
-            "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: `embergrid model show` says why"
+            "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: \
+             `embergrid model show` says why"
         ));
     }
+
     if let Some(map) = &status.restoring_map {
         text.push_str(&format!(
-            "\nthe map {map} is being restored, and no backup can be taken; if `embergrid restore` was interrupted, run it again, \
-             or abort it with `embergrid restore --abort`"
+            "\nthe map {map} is being restored, and no backup can be taken; if `embergrid restore` was \
+             interrupted, run it again, or abort it with `embergrid restore --abort`"
         ));
     }
     if status.restoring {
         text.push_str(
-            "\na backup is being restored, and no row can be read or written; if `embergrid restore` was interrupted, run it \
-             again, or abort it with `embergrid restore --abort`",
+            "\na backup is being restored, and no row can be read or written; if `embergrid restore` was \
+             interrupted, run it again, or abort it with `embergrid restore --abort`",
         );
     } else if *unavailable > 0 {
         text.push_str(&format!(
-            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, too few are in \
-             sync, or a disk is full"
+            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, \
+             too few are in sync, or a disk is full"
         ));
     }
     if *lost > 0 {
         text.push_str(&format!(
-            "\n{lost} partitions are lost: every node that had their rows has restarted without all of them; `embergrid cluster \
-             reset-lost --yes` resets them to the rows that remain"
+            "\n{lost} partitions are lost: every node that had their rows has restarted without all of them; \
+             `embergrid cluster reset-lost --yes` resets them to the rows that remain"
         ));
     }
     if *sharing_a_zone > 0 {
         text.push_str(&format!(
-            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with free memory, or replicas \
-             are still moving; `--partitions` lists them"
+            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with \
+             free memory, or replicas are still moving; `--partitions` lists them"
         ));
     }
+
     text.extend(status.backlog.as_ref().map(backlog_notice));
     text.extend(status.nodes.iter().map(clock::notices));
     text.push_str(&memory_notices(status, *under_replicated));
@@ -165,10 +179,11 @@ fn health(status: &ClusterStatus) -> String {
 /// A warning if the control group of several nodes would not survive the next failure.
 fn votes_notice(status: &ClusterStatus) -> Option<String> {
     let ClusterStatus { voters, voters_up, nodes, .. } = status;
-    let outlook = match voters_up.cmp(&(voters / 2 + 1)) {
+    let majority = voters / 2 + 1;
+    let outlook = match voters_up.cmp(&majority) {
         Ordering::Less if *voters > 0 => {
-            "the majority is lost, unless only this node is cut off; ask the others, start those that are down, or see \
-             `embergrid cluster force-new --help` if they are gone for good"
+            "the majority is lost, unless only this node is cut off; ask the others, start those that are \
+             down, or see `embergrid cluster force-new --help` if they are gone for good"
         }
         Ordering::Equal if nodes.len() > 1 => {
             "if one more fails, there is no failover; start the nodes that are down, or add one"
@@ -193,7 +208,8 @@ fn zones_notice(status: &ClusterStatus) -> Option<String> {
         "start the nodes that are down, and the votes are spread over the zones again"
     };
     Some(format!(
-        "\nthe loss of the zone {} would stop the cluster, because the other zones have no majority of the votes: {remedy}",
+        "\nthe loss of the zone {} would stop the cluster, because the other zones have no majority of the \
+         votes: {remedy}",
         status.critical_zones.join(" or ")
     ))
 }
@@ -208,12 +224,13 @@ fn backlog_notice(backlog: &Backlog) -> String {
 
 fn restart_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { id, name, state, .. } = node;
-    (state == "restarting").then(|| {
-        format!(
-            "\n{name} is restarting: its partitions are under-replicated until it returns, for at most `node.restart_wait_s`; \
-             `embergrid cluster drain {id}` ends the wait"
-        )
-    })
+    if state != "restarting" {
+        return None;
+    }
+    Some(format!(
+        "\n{name} is restarting: its partitions are under-replicated until it returns, for at most \
+         `node.restart_wait_s`; `embergrid cluster drain {id}` ends the wait"
+    ))
 }
 
 /// A warning about a node's disk or the copies on it.
@@ -221,21 +238,21 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { id, name, awaited_by, needed_by, .. } = node;
     if node.diverged > 0 {
         return Some(format!(
-            "\n{} partitions have diverged: {name} has returned with acknowledged writes that they lack, and keeps its copies; \
-             see `embergrid cluster resolve --help`",
+            "\n{} partitions have diverged: {name} has returned with acknowledged writes that they lack, and \
+             keeps its copies; see `embergrid cluster resolve --help`",
             node.diverged
         ));
     }
     if *needed_by > 0 {
         return Some(format!(
-            "\n{needed_by} partitions wait for {name}, because their other copies are in a stale data directory: start it, or give up \
-             its writes with `embergrid cluster forget {id} --force`"
+            "\n{needed_by} partitions wait for {name}, because their other copies are in a stale data \
+             directory: start it, or give up its writes with `embergrid cluster forget {id} --force`"
         ));
     }
     if *awaited_by > 0 {
         return Some(format!(
-            "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or continue \
-             without it with `embergrid cluster reset-lost --unavailable --yes`"
+            "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: \
+             start it, or continue without it with `embergrid cluster reset-lost --unavailable --yes`"
         ));
     }
     if node.state == "disk_fault" {
@@ -251,13 +268,15 @@ fn link_notices(status: &ClusterStatus) -> String {
     let mut text = String::new();
     for link in &status.bad_links {
         text.push_str(&format!(
-            "\nthe link between {} is down or unstable: check the firewalls and routes between their peer ports",
+            "\nthe link between {} is down or unstable: check the firewalls and routes between their peer \
+             ports",
             link.nodes.join(" and ")
         ));
     }
     for node in status.nodes.iter().filter(|node| node.state == "link_fault") {
         text.push_str(&format!(
-            "\n{} is drained and not ready because of a bad link: it returns by itself when the link works again",
+            "\n{} is drained and not ready because of a bad link: it returns by itself when the link works \
+             again",
             node.name
         ));
     }
@@ -273,13 +292,15 @@ fn memory_notices(status: &ClusterStatus, under_replicated: u32) -> String {
         let names: Vec<&str> = status.nodes.iter().filter(is_listed).map(|node| node.name.as_str()).collect();
         names.join(", ")
     };
+    // A node's headroom names what it still has memory for: "nothing", "rows", or also "replicas".
     let full = nodes_with(&["nothing"]);
     let nearly_full = nodes_with(&["nothing", "rows"]);
+
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(
-            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the window states of \
-             idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
+            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the \
+             window states of idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
         ));
     }
     if under_replicated > 0 && !nearly_full.is_empty() {
@@ -347,10 +368,10 @@ fn memory_owners(status: &ClusterStatus) -> Table {
     let mut table = Table::new(["MEMORY OF", "BY OWNER"]);
     for node in status.nodes.iter().filter(|node| node.state != "down") {
         let Some(memory) = &node.memory else { continue };
-        let mut owners = Vec::from_iter(memory.owners.iter().filter(|(_, held)| **held > 0));
+        let mut owners: Vec<_> = memory.owners.iter().filter(|(_, held)| **held > 0).collect();
         owners.sort_by_key(|(name, held)| (std::cmp::Reverse(**held), *name));
-        let owners =
-            Vec::from_iter(owners.into_iter().map(|(name, held)| format!("{name} {}", bytes(*held))));
+        let owners: Vec<_> =
+            owners.into_iter().map(|(name, held)| format!("{name} {}", bytes(*held))).collect();
         table.row([node.name.clone(), owners.join(", ")]);
     }
     table
@@ -538,7 +559,8 @@ mod tests {
         assert_eq!(
             health(&status).lines().nth(1),
             Some(
-                "1,200 events are not yet counted in the windows of other entities; the oldest has waited 3 min 20 s"
+                "1,200 events are not yet counted in the windows of other entities; the oldest has waited \
+                 3 min 20 s"
             )
         );
     }

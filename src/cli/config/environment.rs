@@ -1,4 +1,5 @@
-//! Settings from the environment: `EMBERGRID_SECTION__KEY`.
+//! Reads a node's settings from environment variables named `EMBERGRID_SECTION__KEY`, which override the
+//! settings file. It also finds `EMBERGRID_*` variables that nothing reads, which are probably misspelled.
 
 use std::ffi::OsString;
 
@@ -35,12 +36,15 @@ fn split(name: &str) -> Option<(&str, String, String)> {
 
 /// Parses a value: as a string if the setting accepts one, otherwise as TOML.
 fn read(name: &str, section: &str, key: &str, value: &str) -> Result<Value> {
+    // A variable has no type, so each reading is tried as a settings file with only this key. For example,
+    // `7` is a string for `node.name`, but a number for `node.workers`.
     let document = |written: &str| format!("[{section}]\n{key} = {written}\n");
     let text = Value::String(value.to_owned());
     let as_text = check(name, &document(&text.to_string()));
     if as_text.is_ok() {
         return Ok(text);
     }
+
     let table = toml::from_str::<Table>(&document(value)).ok();
     let written = table.and_then(|mut table| table.remove(section)?.as_table_mut()?.remove(key));
     match written {
@@ -88,6 +92,7 @@ pub(crate) fn unread_variables(
         let is_link = name.contains("_SERVICE_")
             || name.contains("_PORT_")
             || (name.ends_with("_PORT") && value.to_string_lossy().contains("://"));
+
         let hint = match nearest(rest, OTHERS) {
             Some(near) => format!("did you mean {PREFIX}{near}?"),
             None => "a setting is written EMBERGRID_SECTION__KEY, as in EMBERGRID_NODE__DATA_DIR".to_owned(),

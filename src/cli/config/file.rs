@@ -1,4 +1,7 @@
-//! The schema of the settings file.
+//! The schema of a node's settings file: one struct for each TOML section, and the defaults.
+//!
+//! The doc comments on the fields are user documentation: `reference.rs` generates the settings reference
+//! from them. Most defaults are taken from the components' own options, so that each is defined once.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! The settings that have command-line flags.
+//! The node settings that have command-line flags. A flag is written into the TOML table of the settings
+//! last, so it overrides the file and the environment, and is validated with them.
 
 use std::path::PathBuf;
 
@@ -81,6 +82,7 @@ impl Flags {
             ("tls", "certificate", self.tls_cert.as_ref().map(path)),
             ("tls", "key", self.tls_key.as_ref().map(path)),
         ];
+
         for (section, key, value) in given {
             if let Some(value) = value {
                 set(settings, section, key, value);

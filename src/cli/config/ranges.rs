@@ -1,4 +1,5 @@
-//! The allowed range of each numeric setting.
+//! The allowed range of each numeric setting. One list serves both the check at a node's start and the
+//! generated settings reference.
 
 use std::fmt;
 

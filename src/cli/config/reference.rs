@@ -1,4 +1,6 @@
 //! Generates the settings reference from the declarations, defaults and ranges.
+//!
+//! This is a test: it parses the doc comments out of `file.rs`, and fails if the checked-in page differs.
 
 use std::fmt::Write as _;
 
@@ -34,6 +36,7 @@ struct Field {
 fn fields(of: &str) -> Vec<Field> {
     let head = format!("pub struct {of} {{");
     let (_, body) = SOURCE.split_once(&head).unwrap();
+
     let mut fields = Vec::new();
     let mut says = Vec::new();
     for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
@@ -65,6 +68,7 @@ fn reference_of_settings() {
     let config = Config::default();
     let defaults = Table::try_from(&config).unwrap();
     let ranges = ranges(&config);
+
     let mut page = HEAD.to_owned();
     for Field { name: section, kind, says } in fields("Config") {
         write!(page, "\n## `[{section}]`\n\n{says}\n\n| | default | range | |\n|---|---|---|---|\n").unwrap();

@@ -1,4 +1,8 @@
-//! Safety checks: refuses configurations that need a cluster secret, users or an explicit `--insecure`.
+//! Safety checks that keep a node from being opened to the network by accident.
+//!
+//! The peer port is protected by the cluster secret: without one, [`check`] only lets a node run alone on
+//! loopback. The client port is protected by users and TLS: beyond loopback, [`Exposure::check`] requires
+//! users unless the operator passes `--insecure`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,8 +11,8 @@ use embergrid_types::{AccessToken, Error, Result};
 
 use super::file::NodeSection;
 
-const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node runs \
-                           alone and listens on loopback only";
+const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a \
+                           node runs alone and listens on loopback only";
 
 /// The reachability of the client port, which determines the protection that the node requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,12 +90,15 @@ pub(super) fn check(node: &NodeSection, has_secret: bool) -> Result<()> {
             "a seed is written host:port, with the port of that node's `node.peer_listen`: 7701 by default",
         ));
     }
+
     if !has_secret {
         check_alone(node, listening)?;
     }
     check_reachable(node)
 }
 
+/// Refuses the settings that a node without a cluster secret may not have: listening beyond loopback, and
+/// joining or forming a cluster.
 fn check_alone(node: &NodeSection, listening: [(&str, &str); 2]) -> Result<()> {
     let needs =
         |what: String| Err(Error::invalid(format!("{what} needs a cluster secret")).hint(SECRET_HINT));

@@ -1,4 +1,6 @@
 //! Secrets from the environment: the cluster secret and the first administrator's token.
+//!
+//! They are kept apart from the settings, so that `--print-config` never shows them.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -31,6 +33,7 @@ pub(super) fn read(environment: &Environment, [plain, file]: [&str; 2]) -> Resul
         (Some(secret), None) => secret.as_encoded_bytes().to_vec(),
         (None, Some(path)) => read_file(file, Path::new(path))?,
     };
+
     let secret = secret.trim_ascii();
     if !(MIN_BYTES..=MAX_BYTES).contains(&secret.len()) {
         return Err(Error::invalid(format!("the cluster secret has {} bytes", secret.len()))
@@ -47,6 +50,7 @@ pub(super) fn administrator(environment: &Environment) -> Result<Option<AccessTo
     token.map(Some).map_err(|error: Error| error.within(format_args!("the file of {ADMIN_FILE}")))
 }
 
+/// The value of a variable. An empty one counts as unset.
 fn value<'a>(environment: &'a Environment, name: &str) -> Option<&'a OsString> {
     let found = environment.iter().find(|(present, _)| present == OsStr::new(name));
     found.map(|(_, value)| value).filter(|value| !value.is_empty())

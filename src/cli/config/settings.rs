@@ -1,4 +1,8 @@
-//! Builds each component's options from the configuration.
+//! Loads a node's settings, and translates them into the options of its components.
+//!
+//! The settings file, the environment and the flags are merged into one TOML table, which is parsed as a
+//! [`Config`]. That is validated and converted to [`Settings`], so that no component depends on the file's
+//! format.
 
 use std::{
     ffi::OsString,
@@ -58,16 +62,19 @@ impl Settings {
         environment::lay_over(&environment, &mut table)?;
         flags.lay_over(&mut table);
         let config: Config = read_toml("the settings", &table.to_string())?;
+
         let secret = secret::read(&environment, secret::SECRET)?;
         let mut settings = Settings::compose(config, secret, secret::administrator(&environment)?)?;
         settings.node.previous_secret = secret::read(&environment, secret::PREVIOUS)?;
         Ok(settings)
     }
 
+    /// Validates the configuration, and builds the options from it.
     fn compose(config: Config, secret: Option<Vec<u8>>, administrator: Option<AccessToken>) -> Result<Self> {
         safety::check(&config.node, secret.is_some())?;
         ranges::check(&config)?;
         check_paths(&config)?;
+
         let exposure = Exposure::of(&config.node);
         let mut node = runtime::Options {
             data_dir: config.node.data_dir.clone(),
@@ -99,6 +106,7 @@ impl Settings {
             administrator: exposure.first_administrator(administrator),
             ..runtime::Options::default()
         };
+
         let backend = config.scoring.backend.as_deref().map(str::parse).transpose();
         node.engine.backend = backend.map_err(|error: Error| error.within("scoring.backend"))?;
         let limits = &mut node.engine.limits;
@@ -110,12 +118,14 @@ impl Settings {
         limits.steps = config.models.steps;
         limits.memory = config.models.memory_bytes;
         limits.work = config.models.work;
+
         node.partition.ops = config.partition.operations;
         node.partition.op_bytes = config.partition.operation_bytes;
         node.partition.sessions = config.partition.sessions;
         node.partition.idempotency_window_ms = config.partition.idempotency_window_ms;
         node.partition.log_entries = config.partition.retained_entries;
         node.partition.log_bytes = config.partition.retained_bytes;
+
         let server = Limits {
             frame_bytes: config.server.frame_bytes,
             batch_bytes: config.server.batch_bytes,
@@ -128,6 +138,7 @@ impl Settings {
             query_timeout_s: config.server.query_timeout_s,
             slow_query_ms: config.server.slow_query_ms,
         };
+
         Ok(Settings {
             listen: config.node.listen.clone(),
             exposure,
@@ -178,13 +189,15 @@ fn check_paths(Config { node, tls, connectors, .. }: &Config) -> Result<()> {
 }
 
 fn durability(config: &Config) -> Result<Durability> {
-    match config.storage.durability {
-        Some(asked) if asked != Durability::Off && config.node.data_dir.is_none() => Err(Error::invalid(
-            format!("storage.durability is `{}`, but there is no data directory", asked.name()),
-        )
-        .hint("set one with `--data-dir DIR`")),
-        asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
+    let Some(durability) = config.storage.durability else {
+        return Ok(runtime::Options::default().durability);
+    };
+    if durability != Durability::Off && config.node.data_dir.is_none() {
+        let message =
+            format!("storage.durability is `{}`, but there is no data directory", durability.name());
+        return Err(Error::invalid(message).hint("set one with `--data-dir DIR`"));
     }
+    Ok(durability)
 }
 
 /// Validates a zone name. An empty one means no zone: templates produce it for machines without a label.

@@ -1,4 +1,5 @@
-//! `embergrid connector`
+//! `embergrid connector`: monitors and controls connectors. A source reads another system's records into a
+//! map, and a sink writes a map's changes to another system.
 
 mod text;
 
@@ -92,12 +93,14 @@ impl Connector {
                 client.call(admin::ResetConnector { connector: name, to, force }).await?
             }
         };
+
         let connector = text::with_status(changed)?;
         Ok(env.output.answer(&connector, text::summary(&connector))?)
     }
 }
 
-/// Repeats the call until all letters are tried, and adds up the counts.
+/// Sends the dead letters (the records that the connector has given up) again. One call handles only a part
+/// of them, so this repeats it from the returned cursor, and adds up the counts.
 async fn retry(
     client: &embergrid_client::Client,
     name: &str,

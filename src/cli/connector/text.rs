@@ -1,4 +1,6 @@
-//! The status of connectors as text.
+//! Formats the status of connectors (sources and sinks) for `embergrid connector`.
+//!
+//! A dead letter is a record that a connector has given up. It is kept as a row of the map `NAME-dead`.
 
 use embergrid_api::{
     admin::Retried,
@@ -17,6 +19,7 @@ use crate::{
 /// A source or a sink, with its spec as JSON and its live status.
 type Connector = Resource<Json, ConnectorStatus>;
 
+/// Parses the JSON status of a resource as that of a connector.
 pub(super) fn with_status(Resource { kind, name, spec, status }: Resource) -> Result<Connector> {
     Ok(Resource { kind, name, spec, status: status.parse()? })
 }
@@ -70,6 +73,7 @@ pub(super) fn details(connector: &Connector) -> String {
         ("overruns", (!is_source).then(|| count(status.overruns))),
         ("dead letters", Some(format!("{} in the map {}", dead_letters(status), status.dead_letter_map))),
     ];
+
     let lines = figures.into_iter().filter_map(|(label, value)| Some(format!("\n  {label:<14}{}", value?)));
     format!("{}{}", summary(connector), lines.collect::<String>())
 }
@@ -81,6 +85,7 @@ pub(super) fn retried(name: &str, retried: &Retried) -> String {
     let mut lines = vec![format!(
         "dead letters of {name}: {sent} sent, {filtered} filtered, {failed} failed again, {held} held"
     )];
+
     if retried.late > 0 {
         lines
             .push(format!("{} came after later events, which were served without them", count(retried.late)));

@@ -1,4 +1,8 @@
 //! The demo's subscriber, which receives fraud alerts.
+//!
+//! It subscribes to the payments that have stored reasons, which are those that were not approved. It prints
+//! a few of them, and records the ids of all, so that the final check can tell whether any alert was lost or
+//! duplicated.
 
 use std::{
     sync::{
@@ -29,6 +33,7 @@ const MAX_SHOWN: usize = 8;
 /// The alerts received through the subscription.
 #[derive(Debug)]
 pub(super) struct Alerts {
+    /// The ids of the payments for which an alert has arrived.
     pub(super) seen: Marks,
     /// The number of duplicate alerts.
     pub(super) repeated: AtomicU64,
@@ -58,7 +63,11 @@ impl Alerts {
                 }
             };
             self.count(&event);
-            let Some(row) = event.row.filter(|_| event.kind == EventKind::Added) else { continue };
+
+            if event.kind != EventKind::Added {
+                continue;
+            }
+            let Some(row) = event.row else { continue };
             if shown.len() < MAX_SHOWN
                 && shown.last().is_none_or(|last| last.elapsed() >= SHOWN_EVERY)
                 && let Some([payment, verdict]) = describe(&row)
@@ -72,7 +81,8 @@ impl Alerts {
 
     fn count(&self, event: &Event) {
         let Some(id) = event.key.as_ref().map(id) else { return };
-        // The snapshot after an overrun repeats alerts. Those do not count as duplicates.
+        // A subscriber that falls too far behind (an overrun) gets a snapshot, which repeats alerts. Those do
+        // not count as duplicates.
         if !self.seen.mark(id) && event.kind == EventKind::Added {
             self.repeated.fetch_add(1, Relaxed);
         }
@@ -87,7 +97,8 @@ impl Alerts {
             tokio::time::sleep(Duration::from_millis(20)).await;
             let fresh = self.seen.count();
             if fresh != seen {
-                (seen, since) = (fresh, now());
+                seen = fresh;
+                since = now();
             }
         }
     }
@@ -98,6 +109,7 @@ fn describe(row: &Row) -> Option<[String; 2]> {
     let columns = row.columns().ok()?;
     let text = |name: &str| check::value(columns, name).as_str();
     let number = |name: &str| check::value(columns, name).as_f64();
+
     let amount = match number("amount")? {
         // Thieves test a card with a few cents, which would be rounded to 0.
         small if small < 10.0 => format!("{small:.2}"),
@@ -107,6 +119,7 @@ fn describe(row: &Row) -> Option<[String; 2]> {
     let card = text("card")?;
     let country = text("country")?;
     let rule = wording::matched_rule(text(RULE)?)?;
+
     Some([
         format!("{card} pays {amount} in {country}, {percent:.0} % fraud (rule {rule})"),
         wording::sentence(text(DECISION)?, &serde_json::from_str(text(WHY)?).ok()?),

@@ -1,4 +1,7 @@
 //! The payments model, schema and binding that the demo deploys, embedded in the binary.
+//!
+//! Embedding them lets the demo run from any directory. The schema defines the map of payments, and the
+//! binding scores each payment with the model and decides it by rules.
 
 use std::time::Duration;
 
@@ -65,7 +68,8 @@ pub(super) async fn deploy_for_analysts(client: &Client, ttl: Duration) -> Resul
     deploy_with(client, &expiring_schema(ttl), &[BINDING, SHORT_ROLLOUT].concat()).await
 }
 
-/// The schema with a `ttl`. The key follows the map's header, because the file ends within a section.
+/// The schema with a `ttl`. It is inserted right after the map's header: appended to the file, it would
+/// belong to the last section.
 fn expiring_schema(ttl: Duration) -> String {
     const HEADER: &str = "[map.payments]";
     SCHEMA.replace(HEADER, &format!("{HEADER}\nttl = '{}s'", ttl.as_secs()))
@@ -81,6 +85,7 @@ async fn deploy_with(client: &Client, schema: &str, binding: &str) -> Result<Map
         files: [MODEL].into_iter().chain(SAMPLES).map(file).collect(),
         ..Deployment::default()
     };
+
     client.deploy(deployment).await?;
     client.create_map(MAP, Some(schema)).await?;
     client.apply_binding(binding).await?;

@@ -1,5 +1,9 @@
-//! The final check: a new client reads back every payment, and its features and score are
-//! recomputed offline.
+//! The demo's final check, which shows that the cluster has lost nothing and computed everything correctly.
+//!
+//! The simulation is deterministic, so the payments that were sent are generated again instead of being kept.
+//! A new client reads their rows back, card by card. Their rolling features (aggregates over the card's
+//! earlier payments) and their scores are recomputed outside the cluster and compared. Finally, the alerts
+//! that the subscriber has received must be exactly the payments that were not approved.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -85,24 +89,36 @@ impl Proof {
         scorer: &Scorer,
         alerts: &Marks,
     ) -> Result<()> {
+        // A payment that was sent but never acknowledged may be stored or not.
         let mut stored = Vec::new();
         for (payment, row) in sent.iter().zip(rows) {
-            self.lost += u64::from(row.is_none() && acknowledged.has(payment.id));
-            stored.extend(row.as_ref().map(Row::columns).transpose()?.map(|row| Stored { payment, row }));
+            match row {
+                Some(row) => stored.push(Stored { payment, row: row.columns()? }),
+                None if acknowledged.has(payment.id) => self.lost += 1,
+                None => {}
+            }
         }
         self.lost += stored.iter().filter(|one| !one.is_as_sent()).count() as u64;
+
         let cards = stored.chunk_by_mut(|a, b| a.payment.card == b.payment.card);
         self.wrong_features += cards.map(wrong_features).sum::<u64>();
+
         let inputs: Vec<_> =
             stored.iter().map(|one| one.payment.inputs(|name| value(one.row, name))).collect();
         for (Stored { payment, row }, expected) in stored.iter().zip(scorer.score(&inputs)?) {
             let score = value(*row, bundle::SCORE).as_f32();
             let is_right = score.is_some_and(|score| (score - expected).abs() <= TOLERANCE);
-            self.wrong_scores += u64::from(!is_right);
+            if !is_right {
+                self.wrong_scores += 1;
+            }
+
             let decisions = if payment.is_fraud { &mut self.frauds } else { &mut self.honest };
             decisions.add(*row);
+
             if is_alert(*row) {
-                self.unexplained += u64::from(!is_explained(*row));
+                if !is_explained(*row) {
+                    self.unexplained += 1;
+                }
                 alerts.mark(payment.id);
             }
         }
@@ -126,8 +142,9 @@ impl Proof {
             return Ok(());
         }
         Err(Error::internal(format!(
-            "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} wrong scores, \
-             {unexplained} without reasons; {alerts} alerts received, {missed} missing, {repeated} duplicated, {false_alarms} for approved payments"
+            "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} \
+             wrong scores, {unexplained} without reasons; {alerts} alerts received, {missed} missing, \
+             {repeated} duplicated, {false_alarms} for approved payments"
         )))
     }
 }
@@ -138,6 +155,7 @@ pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alert
     let mut proof = Proof::default();
     let expected = Marks::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
+
     let mut cards = by_card(payments, &stream.sent);
     let mut batch = Vec::new();
     while let Some((_, payments)) = cards.pop_first() {
@@ -150,6 +168,7 @@ pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alert
             batch.clear();
         }
     }
+
     alerts.settle(expected.count()).await;
     proof.alerts = alerts.seen.count();
     proof.repeated = alerts.repeated.load(Relaxed);
@@ -183,6 +202,7 @@ async fn read_back(map: &Map, payments: &[Payment], timeout: Duration) -> Result
             value(row, bundle::SCORE).is_null() || (is_alert(row) && value(row, bundle::WHY).is_null())
         })
     };
+
     loop {
         let rows = map.get_all_raw(&keys).await?.into_iter().collect::<Result<Vec<_>>>()?;
         if !rows.iter().flatten().any(is_incomplete) || start.elapsed() >= timeout {
@@ -219,10 +239,13 @@ fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     card.sort_by_cached_key(|one| {
         one.row.schema().column("__created").and_then(|column| one.row.i64(column))
     });
+
     let mut ledger = Ledger::default();
     let mut wrong = 0;
     for &mut Stored { payment, row } in card {
-        wrong += u64::from(!ledger.allows(payment, |name| value(row, name)));
+        if !ledger.allows(payment, |name| value(row, name)) {
+            wrong += 1;
+        }
         ledger.add(payment.clone());
     }
     wrong
@@ -250,6 +273,7 @@ impl Scorer {
         let data: Vec<f32> =
             payments.iter().flatten().map(|(_, input)| input.as_f32().unwrap_or(f32::NAN)).collect();
         let input = Tensor::f32([payments.len(), first.len()], data);
+
         let outputs = self.model.run(&[input.view()]).map_err(Error::from)?;
         match outputs.first().map(|tensor| &tensor.data) {
             Some(Data::F32(data)) => Ok(data.to_vec()),

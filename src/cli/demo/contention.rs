@@ -7,21 +7,23 @@ use std::fs::read_to_string;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CpuTimes {
     total: u64,
-    /// Of other processes, and of other virtual machines (steal time).
+    /// The time of other processes, and of other virtual machines (steal time).
     others: u64,
 }
 
 impl CpuTimes {
-    /// None without `/proc`.
+    /// Reads the current times. Returns `None` on a system without `/proc`.
     pub(super) fn read() -> Option<Self> {
         Self::parse(&read_to_string("/proc/stat").ok()?, &read_to_string("/proc/self/stat").ok()?)
     }
 
     fn parse(machine: &str, process: &str) -> Option<Self> {
         let machine = machine.strip_prefix("cpu ")?;
-        // Interrupts count for nobody: the demo's own traffic causes them.
+        // Interrupts do not count as the time of others, because the demo's own traffic causes them.
         let [user, nice, system, idle, iowait, irq, softirq, steal] = fields(machine, 0)?;
+        // The program's name, in parentheses, may contain spaces, so fields are counted from its end.
         let [own_user, own_system] = fields(process.rsplit_once(')')?.1, 11)?;
+
         let busy = user + nice + system + steal;
         Some(CpuTimes {
             total: busy + idle + iowait + irq + softirq,
@@ -36,6 +38,7 @@ impl CpuTimes {
     }
 }
 
+/// Parses the `N` numbers that follow the first `skipped` fields.
 fn fields<const N: usize>(text: &str, skipped: usize) -> Option<[u64; N]> {
     let numbers = text.split_whitespace().skip(skipped).take(N).map(|field| field.parse().ok());
     numbers.collect::<Option<Vec<_>>>()?.try_into().ok()

@@ -1,4 +1,7 @@
 //! The labels of `demo --serve`: a fraud is reported some days after its payment.
+//!
+//! A label is the true outcome of a payment, which becomes known only after it was scored. The demo runs a
+//! second copy of the simulation behind the first, and sets `is_fraud` on the stored rows of its frauds.
 
 use std::iter::{self, Peekable};
 
@@ -9,7 +12,7 @@ use crate::payments::{Payment, Population};
 
 /// The simulated days after which a fraud is reported.
 pub(super) const DELAY_DAYS: u64 = 3;
-/// Payments that are held for review are left to the user.
+/// The update that labels a fraud. Payments that are held for review are left for the user to label.
 const REPORT: &str = "SET is_fraud = true WHERE decision IS DISTINCT FROM 'review'";
 
 /// Follows a stream of payments, and labels its frauds.
@@ -20,7 +23,7 @@ pub(super) struct Labels {
 }
 
 impl Labels {
-    /// `payments` are the same as those of the stream.
+    /// `payments` must be the same sequence that the demo writes.
     pub(super) fn new(
         population: Population,
         payments: impl Iterator<Item = Payment> + Send + 'static,
@@ -31,7 +34,7 @@ impl Labels {
     }
 
     /// Labels the frauds that are due once `sent` payments have been sent. One that has expired or was
-    /// refused stays without.
+    /// refused gets no label.
     pub(super) async fn report(&mut self, map: &Map, sent: u64) -> Result<()> {
         let due = iter::from_fn(|| self.frauds.next_if(|fraud| fraud.id.unsigned_abs() + self.delay <= sent));
         let keys = due.map(|fraud| fraud.key()).collect::<Result<Vec<_>>>()?;

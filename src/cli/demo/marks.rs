@@ -1,4 +1,5 @@
-//! An atomic bit set of payment ids.
+//! An atomic bit set of payment ids. The demo's concurrent tasks use such sets to record which payments were
+//! sent, acknowledged and alerted, for the final check.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

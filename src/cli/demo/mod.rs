@@ -77,7 +77,8 @@ pub(super) struct Demo {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
     seconds: Option<u64>,
     /// Number of nodes. A failover needs a majority, so with fewer than three none is killed.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MAX_NODES))]
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=MAX_NODES))]
     nodes: u32,
     /// Keep the cluster and the payments running until Ctrl-C, and print the address of the console.
     #[arg(long, conflicts_with_all = ["seconds", "write_payments"])]
@@ -86,7 +87,8 @@ pub(super) struct Demo {
     #[arg(long, value_name = "PORT", default_value_t = 7700, requires = "serve")]
     port: u16,
     /// Payments per second with `--serve`: by default 200, and 30 in a debug build.
-    #[arg(long, value_name = "N", requires = "serve", value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
+    #[arg(long, value_name = "N", requires = "serve")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=MAX_RATE))]
     rate: Option<u32>,
     /// Write simulated payments to this CSV file instead of running the demo.
     #[arg(long, value_name = "FILE")]
@@ -102,7 +104,8 @@ pub(super) struct Demo {
     chargebacks: bool,
     /// Number of cards with `--chargebacks`. They belong to one country, and each pays about three times a
     /// day.
-    #[arg(long, value_name = "N", default_value_t = 500, requires = "chargebacks", value_parser = clap::value_parser!(u32).range(1..=MAX_CARDS))]
+    #[arg(long, value_name = "N", default_value_t = 500, requires = "chargebacks")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=MAX_CARDS))]
     cards: u32,
     /// Random seed of the simulation. The same seed gives the same payments.
     #[arg(long, value_name = "S", default_value_t = 1)]
@@ -124,6 +127,7 @@ impl Demo {
         }
     }
 
+    /// Writes simulated payments to a CSV file, for `--write-payments`.
     fn write(&self, env: &CommandEnv, file: &Path) -> Result {
         let shown = file.display();
         OutputFile::create(file)
@@ -140,6 +144,7 @@ impl Demo {
                 output.commit()
             })
             .map_err(|error| Error::invalid(format!("{shown}: cannot be written: {error}")))?;
+
         let object = json!({ "file": file, "rows": self.rows, "seed": self.seed });
         let next = if self.chargebacks {
             "The notebook python/context.ipynb trains and serves a model on such payments.".to_owned()
@@ -150,6 +155,7 @@ impl Demo {
         Ok(env.output.answer(&object, text)?)
     }
 
+    /// Runs the demo and prints its report. Fails if the check has found a fault, or a payment was refused.
     async fn play(self, env: &CommandEnv, scale: Scale) -> Result {
         let (measured, proof) = self.play_and_check(scale, Live::new(env.output)).await?;
 

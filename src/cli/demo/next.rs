@@ -39,8 +39,12 @@ pub(super) fn load(file: &Path, is_precomputed: bool) -> String {
 /// The shell command that adds `embergrid` to `PATH`, if this process was started by path, as with
 /// `cargo run`.
 fn path() -> Option<String> {
-    let is_found = Path::new(&env::args_os().next()?).components().count() == 1;
+    let was_found_in_path = Path::new(&env::args_os().next()?).components().count() == 1;
+    if was_found_in_path {
+        return None;
+    }
+
     let program = env::current_exe().ok()?;
-    let directory = program.parent().filter(|_| !is_found)?;
+    let directory = program.parent()?;
     Some(format!("PATH={}:$PATH", quoted(&directory.to_string_lossy())))
 }

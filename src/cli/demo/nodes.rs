@@ -1,4 +1,7 @@
 //! The demo's in-process nodes. Each has its own runtime, data directory and sockets.
+//!
+//! The nodes talk to each other over loopback, as separate processes would. Dropping a node's runtime
+//! therefore looks like a crash to the others, which is how the demo kills one.
 
 use std::{
     future::pending,
@@ -46,6 +49,8 @@ impl Nodes {
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed("failed to find a free port"))?;
         let options = options(&ports)?;
+
+        // The nodes start concurrently, because they bootstrap the cluster together.
         let mut starting = Vec::new();
         for (number, peer_listen) in ports.into_iter().enumerate() {
             let data_dir = Some(directory.path().join(name(number)));
@@ -60,6 +65,7 @@ impl Nodes {
             let port = if number == 0 { first_port } else { 0 };
             starting.push(tokio::spawn(DemoNode::start(options, port, audit_file)));
         }
+
         let mut nodes = Vec::new();
         for node in starting {
             let started =
@@ -107,6 +113,7 @@ impl Nodes {
         if !self.can_lose_one() {
             return None;
         }
+
         let running = self.nodes.iter_mut().enumerate().filter(|(_, node)| node.runtime.is_some());
         let (number, busiest) = running.max_by_key(|(_, node)| node.led().count())?;
         let outage = Outage {
@@ -130,6 +137,7 @@ impl DemoNode {
                     |error| if port == 0 { error } else { error.hint("choose another port with `--port`") },
                 )?
                 .audited_in(audit_file);
+
             let address = server.address()?.to_string();
             let options = runtime::Options { advertise: address.clone(), ..options };
             let connectors = embergrid_connectors::Options::default();
@@ -143,6 +151,7 @@ impl DemoNode {
             });
             Ok::<_, Error>((address, grid))
         });
+
         let (address, grid) =
             started.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")))??;
         Ok(DemoNode { address, grid, runtime: Some(runtime) })
@@ -163,6 +172,7 @@ fn options(ports: &[String]) -> Result<runtime::Options> {
     if ports.len() < 2 {
         return Ok(runtime::Options::default());
     }
+
     let mut secret = vec![0; SECRET_BYTES];
     SystemRandom::new()
         .fill(&mut secret)

@@ -1,4 +1,8 @@
-//! The measurements of one phase of the demo.
+//! The measurements of one phase of the demo, a period with one kind of load.
+//!
+//! Every answer to a payment is added to a [`Phase`], which yields the throughput and the latency. If a node
+//! is killed, the failover time is measured as a client sees it: the longest pause between acknowledged
+//! writes to that node's partitions.
 
 use std::{
     collections::BTreeSet,
@@ -70,6 +74,7 @@ impl Phase {
         let Answer { key, due, answered, put } = answer;
         self.sent += 1;
         self.end = self.end.max(answered);
+
         let put = match put {
             Ok(put) => put,
             Err(refusal) => {
@@ -77,10 +82,14 @@ impl Phase {
                 return;
             }
         };
+
         self.acknowledged += 1;
-        self.scored += u64::from(put.is_scored());
+        if put.is_scored() {
+            self.scored += 1;
+        }
         let took = answered.saturating_duration_since(due);
         self.latency.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+
         if let Some(outage) = outage.filter(|outage| outage.since <= answered && outage.hits(&key)) {
             let before = self.last_hit.replace(answered).unwrap_or(outage.since);
             self.failover = self.failover.max(Some(answered.saturating_duration_since(before)));
@@ -95,6 +104,7 @@ impl Phase {
 }
 
 impl Outage {
+    /// Whether the killed node was the primary of the key's partition.
     fn hits(&self, key: &Key) -> bool {
         self.partitions.contains(&partition_of(key, self.partition_count))
     }

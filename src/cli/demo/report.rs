@@ -1,4 +1,5 @@
-//! The demo's final report.
+//! The demo's final report. It combines the measurements of the run with the result of the final check, as
+//! text for a terminal of 80 columns or as JSON.
 
 use std::fmt;
 
@@ -14,7 +15,8 @@ use crate::figures::{count, latency, whole};
 /// The CPU counts as shared if other programs take this many percent of its time.
 const SHARED_PERCENT: u64 = 10;
 /// The end of a debug build's report.
-const NO_SPEED: &str = "This is a debug build, so it measures no speed. For the figures, run\n`cargo run --release -- demo`, whose first build takes longer.";
+const NO_SPEED: &str = "This is a debug build, so it measures no speed. For the figures, run\n\
+                        `cargo run --release -- demo`, whose first build takes longer.";
 
 /// The results of the demo, in the form that `--json` prints.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -1,5 +1,5 @@
-//! The choices that depend on the kind of build. A debug build is many times slower than a release build, so
-//! it simulates fewer cards and measures no speed.
+//! The size and pace of the demo, which depend on the kind of build. A debug build is many times slower than
+//! a release build, so it simulates fewer cards and measures no speed.
 
 use crate::{build_kind::BuildKind, payments::Population};
 
@@ -33,7 +33,8 @@ impl Scale {
             BuildKind::Debug => Scale {
                 population: Population::SMALL,
                 seconds: 25,
-                // Three unoptimised nodes take about 650 on two idle cores, and 170 on busy ones.
+                // Three unoptimised nodes handle about 650 payments a second on two idle cores, and 170 on
+                // busy ones.
                 pace: Pace::Fixed { per_second: 120 },
                 serve_rate: 30,
                 kept_payments: 18_000,

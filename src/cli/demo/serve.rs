@@ -1,4 +1,8 @@
 //! `embergrid demo --serve`: a cluster with a steady stream of payments, to be looked at in the console.
+//!
+//! The simulation runs in episodes of a fixed number of payments, and starts again when one ends. Rows
+//! expire, so that memory stays bounded. A release build begins with a warm-up: it fills the cards' rolling
+//! windows at high speed, and chooses the reference data against which drift is measured.
 
 use std::{ops::Range, time::Duration};
 
@@ -71,6 +75,7 @@ impl Serve {
         let live = Live::new(env.output);
         let nodes = Nodes::start(self.nodes, self.port).await?;
         nodes.replicated().await;
+
         let client = Client::connect(&nodes.addresses()).await?;
         let ttl = Duration::from_secs((self.scale.kept_payments / u64::from(self.rate)).max(1));
         let map = bundle::deploy_for_analysts(&client, ttl).await?;
@@ -98,7 +103,7 @@ impl Serve {
             live.say("refused", refusal);
         }
 
-        // Less than some days would be no fair sample of the hours, or of the cards.
+        // Write several more days: a shorter period would be no fair sample of the hours, or of the cards.
         episode.hurry_to(episode.sent + population.payments_in_days(4), rate).await?;
         live.say("steady", "the warm-up is over");
         Ok(())
@@ -125,6 +130,9 @@ impl Serve {
             {
                 live.say("refused", refusal);
             }
+
+            // Nothing was sent, so the episode is over. The next one repeats the same payments, so the cards'
+            // window states are dropped first.
             if episode.sent == before {
                 episode.map.forget_idle(Duration::ZERO).await?;
                 episode = Episode::new(&episode.map, self);

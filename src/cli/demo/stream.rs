@@ -100,13 +100,15 @@ impl Stream {
     ) -> Result<Phase> {
         let schema = self.map.description().require_schema()?.clone();
         let start = now();
+
+        // A thread of its own generates the payments, and this task writes them.
         let is_over = Arc::new(AtomicBool::new(false));
         let (sender, payments) = mpsc::channel(IN_FLIGHT);
         let simulator = Arc::clone(&self.simulator);
-        let told = Arc::clone(&is_over);
+        let should_stop = Arc::clone(&is_over);
         let simulation = tokio::task::spawn_blocking(move || {
             let mut simulator = simulator.lock();
-            simulate((&mut *simulator).take(limit as usize), &schema, arrivals, start, &told, &sender)
+            simulate((&mut *simulator).take(limit as usize), &schema, arrivals, start, &should_stop, &sender)
         });
 
         let mut writing = pin!(self.put_all(payments, Phase::new(start)));
@@ -159,6 +161,7 @@ fn simulate(
         let id = payment.id;
         let key = payment.key()?;
         let row = Bytes::from(payment.pack(schema)?);
+
         let due = arrivals.due(start, number);
         std::thread::sleep(due.saturating_duration_since(now()));
         if sender.blocking_send(Payment { id, key, row, due }).is_err() || is_over.load(Relaxed) {

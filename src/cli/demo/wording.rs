@@ -1,4 +1,7 @@
 //! Stored decisions and reasons in the words of a fraud analyst.
+//!
+//! The reasons of a payment are the groups of features that raised its fraud score most. The demo's alerts
+//! turn each into a short phrase, such as "new device".
 
 use embergrid_api::{
     report::reasons::{Reason, StoredReasons},
@@ -28,10 +31,13 @@ pub(super) fn sentence(decision: &str, why: &StoredReasons) -> String {
     sentence
 }
 
-/// The name in a stored rule. None for a fallback, which a late score has caused, and neither the rule nor
-/// the reasons.
+/// The name of the rule in a stored value such as `high@1`. Returns `None` for a fallback: a late score has
+/// caused that decision, so neither the rule nor the reasons explain it.
 pub(super) fn matched_rule(stored: &str) -> Option<&str> {
-    stored.split('@').next().filter(|_| !stored.ends_with(FALLBACK_SUFFIX))
+    if stored.ends_with(FALLBACK_SUFFIX) {
+        return None;
+    }
+    stored.split('@').next()
 }
 
 /// The most telling value among the features of a reason; none if no value stands out.
@@ -45,7 +51,8 @@ fn phrase(reason: &Reason) -> Option<String> {
 /// A feature, its least value that is worth a mention, and the words for that value.
 type Phrase = (&'static str, f64, fn(f64) -> String);
 
-/// In order of preference. Windows end before the payment, so it adds one to their counts.
+/// The phrases, in order of preference. A feature counts only the earlier payments, so an ordinal adds one
+/// for the payment itself.
 const PHRASES: [Phrase; 19] = [
     ("small_1h", 2.0, |count| format!("{count} tiny payments just before")),
     ("count_1h", 1.0, |count| format!("{} payment in an hour", ordinal(count as u64 + 1))),

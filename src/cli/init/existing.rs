@@ -1,4 +1,8 @@
-//! Earlier versions of the model and its map, in the output directory and in the cluster.
+//! Finds earlier versions of the model and its map, in the output directory and in the cluster.
+//!
+//! `embergrid init` is run again for each new version of a model. It must then continue the version numbers,
+//! and extend the map and its binding (the definition that scores the map's rows with the model) rather than
+//! start over. The cluster is optional: if it does not answer in time, only the files count.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,8 +39,8 @@ pub(super) struct Existing {
     pub(super) features: Vec<String>,
     /// The outputs of the cluster's version: the one that scores the map, else the latest.
     pub(super) outputs: Vec<OutputStatus>,
-    /// The model output of each score column in the cluster's binding of this model that a new binding
-    /// replaces.
+    /// The model output that fills each score column, in the cluster's binding of this model that the new
+    /// binding will replace.
     pub(super) held: BTreeMap<String, String>,
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,
@@ -103,40 +107,51 @@ impl Existing {
         };
         let answer = env.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
+
         let bindings = bindings.unwrap_or_default();
         let of_map = bindings.iter().filter(|binding| binding.spec.map == map);
         self.applied = of_map.map(|binding| (binding.name.clone(), binding.spec.clone())).collect();
-        let replaced = bindings
-            .iter()
-            .find(|it| it.name == map && it.spec.map == map && it.spec.model_name() == Some(model));
+
+        // `init` names a binding after its map, so this is the one that a new binding replaces.
+        let replaced = bindings.iter().find(|binding| {
+            binding.name == map && binding.spec.map == map && binding.spec.model_name() == Some(model)
+        });
         let serving = replaced.and_then(|binding| binding.status.model_version);
         self.held = replaced.map(|binding| binding.status.outputs.clone()).unwrap_or_default();
+
         let following = bindings
             .into_iter()
             .filter(|binding| binding.spec.model.as_ref().is_some_and(|model| model.to_string() == alias));
         self.scored_maps = following.map(|binding| binding.spec.map).collect();
+
         if let Ok((map, spec)) = described {
             let map = MapFile { expiry: spec.expiry().unwrap_or_default(), ..described_map(map) };
             let mut columns = map.schema.iter().flat_map(|schema| schema.columns());
             if columns.any(|column| !self.has_column(&column.name)) {
-                (self.map, self.spec, self.schema) = (Some(map), Some(spec), None);
+                // The map has outgrown the schema file in the output directory, or there is no such file.
+                self.map = Some(map);
+                self.spec = Some(spec);
+                self.schema = None;
             }
         }
+
         let Ok(mut model) = versions.map(|model| model.status) else { return };
         let serving = model.versions.iter().find(|version| Some(version.version) == serving);
-        self.outputs = serving.or(model.versions.last()).map(|it| it.outputs.clone()).unwrap_or_default();
+        self.outputs =
+            serving.or(model.versions.last()).map(|version| version.outputs.clone()).unwrap_or_default();
         if let Some(latest) = model.versions.pop().filter(|latest| latest.version > self.version) {
             self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
         }
         self.version = self.version.max(model.next_version.saturating_sub(1));
     }
 
-    /// Finds the maps that the context looks up, in the cluster or else in the output directory. The trial
-    /// needs their types.
+    /// Finds the maps from which this map copies columns (the lookups of its context), in the cluster or else
+    /// in the output directory. The trial, which scores the sample locally, needs their types.
     pub(super) fn find_looked_up(&mut self, env: &CommandEnv, out: &Path, map: &str) -> Result<()> {
         let lookups = self.spec.iter().flat_map(|spec| &spec.context).flat_map(|section| &section.lookups);
         let names: BTreeSet<&str> =
             lookups.map(|lookup| lookup.map.as_str()).filter(|name| *name != map).collect();
+
         for name in names {
             let asking = async { env.connect().await.ok()?.describe(name).await.ok() };
             let answer = env.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
@@ -144,6 +159,7 @@ impl Existing {
                 Ok(Ok(Some(description))) => Some(described_map(description)),
                 _ => Existing::of_map(out, name)?.map,
             };
+
             let missing = || {
                 Error::not_found(format!(
                     "the map `{map}` looks up the map `{name}`, whose definition was not found"
@@ -182,6 +198,7 @@ impl Existing {
                 && labels.len() == new.labels().count()
                 && labels.iter().all(|label| new.labels().any(|other| is_same_class(label, other)))
         };
+
         self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
@@ -236,7 +253,7 @@ fn stand_in(map: MapFile) -> Result<MapFile> {
     Ok(MapFile { key_name: map.key_name, key_kind: map.key_kind, schema, ..MapFile::plain(map.map) })
 }
 
-/// `STEM.vN.ENDING` with the highest number, else `STEM.ENDING`.
+/// Reads the file `STEM.vN.ENDING` with the highest number, or else `STEM.ENDING`.
 fn latest(out: &Path, stem: &str, ending: &str) -> Result<Option<Document>> {
     let number = |name: &str| match name.strip_prefix(stem)?.strip_suffix(ending)?.strip_suffix('.')? {
         "" => Some(0_u32),

@@ -1,4 +1,8 @@
-//! Assigns the columns of the sample to the inputs of the model.
+//! Assigns the columns of the sample file to the inputs of the model, for `embergrid init`.
+//!
+//! A *feature* is a column that the model reads. The `matching` module finds the columns. This one keeps the
+//! result, with how certain it is and how each input treats a missing value, and derives from it the column
+//! types of the schema and the inputs of the manifest.
 
 use embergrid_base::row::{Kind, Schema};
 use embergrid_catalog::{ElementKind, InputFile, Manifest, NullPolicy};
@@ -19,6 +23,7 @@ pub(super) struct Features {
     pub(super) key: Option<String>,
 }
 
+/// One input tensor of the model, and the columns that fill it.
 #[derive(Debug, PartialEq)]
 pub(super) struct Input {
     /// The input's name in the graph.
@@ -83,6 +88,7 @@ impl Features {
             ([], Some(columns)) => by_list(table, ports, &kinds, Trained { columns: &columns, ..trained })?,
             _ => by_list(table, ports, &kinds, trained)?,
         };
+
         for (input, missing) in inputs.iter_mut().zip(trained.missing) {
             match missing {
                 Some(Missing::Nan) => input.passes_missing = true,
@@ -90,9 +96,11 @@ impl Features {
                 None => {}
             }
         }
-        inputs
-            .iter()
-            .try_for_each(|input| input.refuse_fractions(table, ColumnStats::is_mostly_fractions))?;
+
+        for input in &inputs {
+            input.refuse_fractions(table, ColumnStats::is_mostly_fractions)?;
+        }
+
         let key = table.key.name();
         let reads_key = inputs.iter().any(|input| input.columns.iter().any(|column| column == key));
         Ok(Features { inputs, key: reads_key.then(|| key.to_owned()) })
@@ -113,11 +121,13 @@ impl Features {
         let Some((input, at)) = self.reader(column) else {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
+
         if let Some(len) = column.vector_len
             && !matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
         {
             return Kind::Vector(len);
         }
+
         let read_as = match input.text_categories.get(at).copied().flatten() {
             Some(true) => Kind::Str,
             Some(false) if column.kind() == Kind::I64 => Kind::I64,
@@ -138,9 +148,13 @@ impl Features {
         self.inputs.iter().find_map(|input| Some((input, index(input)?)))
     }
 
-    /// Columns in which one of the words for a missing value is a category of the model.
+    /// The columns to read verbatim, because one of the null markers, such as `NA`, is a category of the
+    /// model.
     pub(super) fn verbatim(&self, categories: &[Option<Categories>], nulls: &[String]) -> Vec<String> {
-        let is_word = |known: &Categories| matches!(&known.values, CategoryValues::Texts(texts) if texts.iter().any(|text| nulls.contains(text)));
+        let is_word = |known: &Categories| match &known.values {
+            CategoryValues::Texts(texts) => texts.iter().any(|text| nulls.contains(text)),
+            _ => false,
+        };
         let columns = self.columns().into_iter().zip(categories);
         columns.filter(|(_, known)| known.as_ref().is_some_and(is_word)).map(|(name, _)| name).collect()
     }
@@ -152,7 +166,9 @@ impl Features {
 
     /// Marks the columns as inherited from the previous version.
     pub(super) fn inherited(mut self) -> Self {
-        self.inputs.iter_mut().for_each(|input| input.found = Found::Inherited);
+        for input in &mut self.inputs {
+            input.found = Found::Inherited;
+        }
         self
     }
 
@@ -190,7 +206,7 @@ impl Input {
         }
     }
 
-    /// An input whose columns are listed.
+    /// Creates an input that reads the columns listed in `trained`.
     pub(super) fn trained(
         port: &Port,
         kind: ElementKind,
@@ -201,6 +217,7 @@ impl Input {
         let column = |(at, name): (usize, &String)| trained_column(name, kind, categories(at), table);
         let columns =
             trained.columns.iter().enumerate().map(column).collect::<Result<Vec<&ColumnStats>>>()?;
+
         let text_categories = trained
             .categories
             .iter()
@@ -220,8 +237,12 @@ impl Input {
 
     /// Refuses the columns that `has_fractions` picks, if this input takes integers.
     fn refuse_fractions(&self, table: &Table, has_fractions: impl Fn(&ColumnStats) -> bool) -> Result<()> {
+        if !self.takes_integers() {
+            return Ok(());
+        }
+
         let is_cut = |column: &&ColumnStats| has_fractions(column) && self.columns.contains(&column.name);
-        if let Some(column) = table.columns.iter().find(is_cut).filter(|_| self.takes_integers()) {
+        if let Some(column) = table.columns.iter().find(is_cut) {
             return Err(Error::invalid(format!(
                 "the column `{}` has fractions, but the input `{}` takes integers",
                 column.name, self.name

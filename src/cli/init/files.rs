@@ -1,4 +1,8 @@
-//! Renders the schema, the manifest and the binding.
+//! Renders the three TOML files that `embergrid init` generates.
+//!
+//! The *schema* defines the map's columns, the *manifest* describes the model's inputs and outputs, and the
+//! *binding* says that rows written to the map are scored with the model. They are built as text rather than
+//! serialised, because users edit them: comments explain the options and point out guesses.
 
 use std::{
     fmt::Write as _,
@@ -62,12 +66,13 @@ impl Sketch<'_> {
     pub(super) fn schema(&self, scores: &[Score]) -> Document {
         let stored = scores.iter().filter(|score| score.stored).map(|score| &score.name);
         let mut names = self.table.columns.iter().map(|column| &column.name).chain(stored);
-        let kept = self.existing.schema.clone().filter(|_| names.all(|name| self.existing.has_column(name)));
-        kept.unwrap_or_else(|| Document {
-            path: self.path(self.map, "schema.toml"),
-            text: self.schema_text(scores),
-            is_new: true,
-        })
+        if let Some(kept) = &self.existing.schema
+            && names.all(|name| self.existing.has_column(name))
+        {
+            return kept.clone();
+        }
+
+        Document { path: self.path(self.map, "schema.toml"), text: self.schema_text(scores), is_new: true }
     }
 
     fn key_line(&self) -> String {
@@ -79,6 +84,7 @@ impl Sketch<'_> {
             KeyKind::Bytes => "bytes",
         };
         let key = map.and_then(|map| map.key_name.as_deref()).unwrap_or(table.key.name());
+
         let schema = map.and_then(|map| map.schema.as_ref());
         let affinity = schema.and_then(|schema| schema.columns().get(schema.affinity()?));
         let index = if map.is_some_and(|map| map.has_affinity_index) { ", index = true" } else { "" };
@@ -90,8 +96,10 @@ impl Sketch<'_> {
         let map = self.existing.map.as_ref();
         let spec = self.existing.spec.as_ref();
         let table = self.table;
+
         let mut text = format!(
-            "# The map `{map}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
+            "# The map `{map}`, inferred from {} rows of {}. A schema can later gain nullable columns, \
+             nothing else.\n\
              format = 1\n\n[map.{map}]\nkind = \"feature\"\n",
             table.rows,
             self.rows.display(),
@@ -103,7 +111,12 @@ impl Sketch<'_> {
         }
         text.push_str(&self.key_line());
         text.extend(map.map(|map| map.expiry.to_toml()));
-        text.push_str("# `nullable = true` lets a cell be empty; `min = 0.0` and `max = 1.0` would bound a number.\ncolumns = [\n");
+
+        // The existing columns come first. A column that is added to an existing map must be nullable.
+        text.push_str(
+            "# `nullable = true` lets a cell be empty; `min = 0.0` and `max = 1.0` would bound a number.\n\
+             columns = [\n",
+        );
         text.extend(spec.iter().flat_map(|spec| &spec.columns).map(column_line));
         for column in table.columns.iter().filter(|column| !self.existing.has_column(&column.name)) {
             let nullable =
@@ -117,6 +130,7 @@ impl Sketch<'_> {
                 self.features.kind_of(column)
             );
         }
+
         text.push_str("]\n# Null until scored; clients cannot write them.\nscores = [\n");
         for score in spec.iter().flat_map(|spec| &spec.scores) {
             let _ = writeln!(text, "  {{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
@@ -127,6 +141,7 @@ impl Sketch<'_> {
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
         }
         text.push_str("]\n");
+
         text.extend(spec.map(|spec| derived_text(self.map, spec)));
         text
     }
@@ -134,23 +149,30 @@ impl Sketch<'_> {
     pub(super) fn manifest(&self) -> String {
         let mut text = format!(
             "# The model's inputs and the names of its outputs.\n\
-             format = 1\nname = {}\nversion = {} # equals the directory's name; never reused\nfile = \"{}\"\nkind = \"{}\"\n",
+             format = 1\nname = {}\nversion = {} # equals the directory's name; never reused\n\
+             file = \"{}\"\nkind = \"{}\"\n",
             literal(self.model),
             self.version(),
             self.format.file(self.model_bytes),
             kind_of(self.format),
         );
         if self.format == Format::Xgboost {
-            text.push_str("# After early stopping, an estimator's file predicts up to `best_iteration`, a Booster's with all trees.\n");
+            text.push_str(
+                "# After early stopping, an estimator's file predicts up to `best_iteration`, a Booster's \
+                 with all trees.\n",
+            );
         }
+
         match self.pretrained {
             Some(pretrained) => text += &format!("\n{}", pretrained.toml(&self.features.columns())),
             None => self.write_ports(&mut text),
         }
+
         if *self.training != Training::default() {
             text.push('\n');
             text.extend(toml_section("training", &Json::of(self.training)));
         }
+
         text.push_str(
             "\n# Samples that every node checks before a version goes live, in the ONNX test layout:\n\
              # [golden]\n# dirs = [\"test_data_set_0\"]\n",
@@ -184,11 +206,13 @@ impl Sketch<'_> {
             Some(_) => "\"store_unscored\" # rolling features have counted the row by then",
             None => "\"reject\" # or \"store_unscored\"",
         };
+
         // A text or an image takes milliseconds, so a load would miss most deadlines.
         let (mode, when, unused) = match self.pretrained {
             Some(_) => ("async", "after", "# The deadline applies only with mode = \"sync\".\n"),
             None => ("sync", "before", ""),
         };
+
         let mut text = format!(
             "# Every row written to `{map}` is scored {when} the write is acknowledged.\n\
              format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"{mode}\"\n\
@@ -201,10 +225,12 @@ impl Sketch<'_> {
             deadline_ms = self.deadline_ms,
             model = literal(&format!("{}@{target}", self.model)),
         );
-        let first = self.features.inputs.first().filter(|input| input.kind != ElementKind::Bytes);
-        if let Some((input, feature)) = first.and_then(|input| {
-            Some((input, input.columns.iter().find(|name| Some(*name) != self.features.key.as_ref())?))
-        }) {
+
+        // Show one feature as a commented-out example of an SQL expression.
+        if let Some(input) = self.features.inputs.first()
+            && input.kind != ElementKind::Bytes
+            && let Some(feature) = input.columns.iter().find(|name| Some(*name) != self.features.key.as_ref())
+        {
             let nothing = if input.kind == ElementKind::Str { "''" } else { "0.0" };
             let identifier = identifier(feature);
             let _ = writeln!(
@@ -214,9 +240,11 @@ impl Sketch<'_> {
                 literal(&format!("COALESCE({identifier}, {nothing})"))
             );
         }
+
         if let Some(name) = &self.features.key {
             let _ = writeln!(text, "{} = \"__key\" # the key, which no column repeats", key(name));
         }
+
         text.push_str("\n[outputs] # score column = output element\n");
         for Score { name, element, stored, .. } in &self.scores.columns {
             let off = if *stored { "" } else { "# " };
@@ -251,6 +279,7 @@ fn derived_text(map: &str, spec: &MapSpec) -> String {
         }
         text.push_str("]\n");
     }
+
     let section = |name: &str, value: Json| toml_section(&format!("map.{map}.{name}"), &value).ok();
     let rolling = spec.rolling.as_ref().and_then(|rolling| section("rolling", Json::of(rolling)));
     let context = spec.context.as_ref().and_then(|context| section("context", Json::of(context)));
@@ -258,6 +287,7 @@ fn derived_text(map: &str, spec: &MapSpec) -> String {
     text
 }
 
+/// Appends the `[[inputs]]` table of one input, with a warning if its columns are a guess.
 fn manifest_input(text: &mut String, input: &Input) {
     text.push('\n');
     match input.found {
@@ -274,6 +304,7 @@ fn manifest_input(text: &mut String, input: &Input) {
              # These came first. Check that they are the ones the model was trained with, in this order.\n",
         ),
     }
+
     let _ = write!(
         text,
         "[[inputs]]\nname = {}\ntype = \"{}\"\nfeatures = [ # in tensor order\n",
@@ -284,6 +315,7 @@ fn manifest_input(text: &mut String, input: &Input) {
         let _ = writeln!(text, "  {},", literal(column));
     }
     text.push_str("]\n");
+
     if input.null() == NullPolicy::Nan {
         text.push_str("null = \"nan\" # a missing value is passed on; \"reject\" would refuse such rows\n");
     } else if let Some(missing) = &input.missing {

@@ -1,4 +1,8 @@
-//! Finds the columns of a file for the inputs of a model.
+//! Finds the columns of the sample file that fill each input (*port*) of a model, for `embergrid init`.
+//!
+//! If the model file or the user lists the columns, [`by_list`] distributes them over the inputs. Otherwise
+//! [`by_port`] gives each scalar input the column of its name, and fills the remaining inputs in the order of
+//! the file, which is a guess.
 
 use embergrid_catalog::ElementKind;
 use embergrid_engine::{Dim, Port};
@@ -29,14 +33,18 @@ pub(super) fn by_list(
 ) -> Result<Vec<Input>> {
     let mut left = trained.columns;
     let takes_numbers = kinds.iter().any(|kind| !matches!(kind, ElementKind::Str | ElementKind::Bytes));
-    let elements = |name: &String| {
-        let vector_len = find(name, table.columns.iter()).and_then(|column| column.vector_len);
-        vector_len.filter(|_| takes_numbers).map_or(1, |len| len as usize)
+    let elements = |name: &String| match find(name, table.columns.iter()).and_then(|column| column.vector_len)
+    {
+        Some(len) if takes_numbers => len as usize,
+        _ => 1,
     };
+
     let named: usize = left.iter().map(&elements).sum();
     if let Some(wanted) = ports.iter().map(width).sum::<Option<usize>>().filter(|wanted| *wanted != named) {
         return Err(Error::invalid(format!("the model takes {wanted} features, and {named} are named")));
     }
+
+    // Each input takes as many of the remaining columns as fit its width.
     let input = |(port, kind): (&Port, &ElementKind)| {
         let mut filled = 0;
         let fitting = left.iter().take_while(|name| {
@@ -63,11 +71,15 @@ pub(super) fn by_port(
     for (port, kind) in ports.iter().zip(&kinds) {
         named.push(take_named(&mut free, table, port, *kind)?);
     }
+
     // If other inputs matched by name, an unmatched one must not take a leftover column: it may be the label.
     let nameless = ports.iter().zip(&named).find(|(port, named)| named.is_none() && width(port) == Some(1));
-    if let Some((port, _)) = nameless.filter(|_| named.iter().any(Option::is_some)) {
+    if let Some((port, _)) = nameless
+        && named.iter().any(Option::is_some)
+    {
         return Err(no_column(&format!("the model takes `{}`, which is", port.name), &port.name, table));
     }
+
     // The total width of the inputs that did not match by name.
     let open = |texts: bool| -> Option<usize> {
         let all = ports.iter().zip(&kinds).zip(&named);
@@ -77,6 +89,7 @@ pub(super) fn by_port(
     let mut texts = order::choose(&free, true, open(true), table)?;
     free.retain(|column| texts.0.iter().all(|text| text.name != column.name));
     let mut numbers = order::choose(&free, false, open(false), table)?;
+
     let inputs = ports.iter().zip(kinds).zip(named).map(|((port, kind), named)| {
         if let Some(column) = named {
             return Input::new(port, kind, &[column], Found::ByName);
@@ -106,6 +119,7 @@ fn take_named<'t>(
     let Some(found) = find(&port.name, candidates.clone()).or_else(|| find(bare, candidates)) else {
         return Ok(None);
     };
+
     if !found.mostly_fills(kind) {
         return Err(misfit(&format!("the model takes `{}` as {kind}, which is", port.name), found));
     }
@@ -135,6 +149,7 @@ pub(super) fn are_texts(categories: Option<&Categories>) -> bool {
     categories.is_some_and(|known| matches!(known.values, CategoryValues::Texts(_)))
 }
 
+/// The error for a feature without a column. `what` begins the sentence, and ends in "which is".
 fn no_column(what: &str, name: &str, table: &Table) -> Error {
     if table.ignored.iter().any(|ignored| ignored == name) {
         return Error::invalid(format!("{what} not a valid column name"))
@@ -147,10 +162,14 @@ fn no_column(what: &str, name: &str, table: &Table) -> Error {
     }
 }
 
+/// The error for a column of text where the model takes numbers. `what` begins the sentence.
 fn misfit(what: &str, column: &ColumnStats) -> Error {
     let cell = column.first_text.as_deref().unwrap_or_default();
     let error = Error::invalid(format!("{what} {} here, not a number: it has `{cell:.40}`", column.kind()));
-    error.hint("give `--null` for missing values or `--decimal` for the decimal separator; this model takes categories as numeric codes")
+    error.hint(
+        "give `--null` for missing values or `--decimal` for the decimal separator; this model takes \
+         categories as numeric codes",
+    )
 }
 
 fn find<'t>(

@@ -1,4 +1,12 @@
-//! `embergrid init`: generates the schema, manifest and binding of a scored map from a model and a CSV file.
+//! `embergrid init`: generates the configuration of a scored map from a model and a CSV file of sample rows.
+//!
+//! It writes the map's *schema*, the model's *manifest* (its inputs and outputs), and the *binding*, which
+//! says that rows written to the map are scored with the model.
+//!
+//! The command loads the model, looks for earlier versions (`existing`), profiles the file (`table`), matches
+//! columns to inputs (`features`), chooses the score columns (`scores`) and renders the files (`files`).
+//! Before it writes them (`output_dir`), it scores the sample with them in this process (`trial`), so that
+//! mistakes show before anything is deployed.
 
 mod existing;
 mod features;
@@ -98,7 +106,10 @@ struct Source {
 impl Source {
     /// Loads it as a node would.
     fn load(&self) -> embergrid_types::Result<Model> {
-        let rewritten = self.pretrained.as_ref().map(|it| it.rewrite(&self.bytes)).transpose()?.flatten();
+        let rewritten = match &self.pretrained {
+            Some(pretrained) => pretrained.rewrite(&self.bytes)?,
+            None => None,
+        };
         Ok(Model::load(rewritten.as_ref().unwrap_or(&self.bytes), self.format, &Options::default())?)
     }
 }
@@ -109,12 +120,16 @@ impl Init {
         let source = self.read_model()?;
         let mut model = source.load().map_err(|error| error.within(self.model.display()))?;
         let Source { bytes, format, training, pretrained } = source;
+
         let (name, existing) = self.existing(env)?;
         let mut table = self.table(&existing)?;
         if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
             table.set_scores_aside(schema);
         }
-        if let Some(pretrained) = pretrained.as_ref().filter(|_| self.features.is_empty()) {
+
+        if let Some(pretrained) = &pretrained
+            && self.features.is_empty()
+        {
             self.features = pretrained.guess_columns(&table, &existing.features)?;
             let columns = self.features.join("` and `");
             env.output.note(format_args!("The model reads `{columns}`: `--features` names other columns."));
@@ -124,6 +139,7 @@ impl Init {
             features.check_existing(&table, schema)?;
         }
         table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
+
         let manifest = match &pretrained {
             Some(pretrained) => pretrained.manifest(&features.columns()),
             None => features.manifest(&name, format),
@@ -133,8 +149,10 @@ impl Init {
         let loaded = Loaded::new(model);
         let start = now();
         loaded.measure(&signature.inputs, || start.elapsed().as_micros() as u64)?;
+
         let scores = Scores::choose(&table, &signature.outputs)?;
-        let held = scores.held(&existing).filter(|_| existing.binding.is_none());
+        // Without a binding file, first try the score columns of the cluster's binding.
+        let held = if existing.binding.is_none() { scores.held(&existing) } else { None };
         let sketch = Sketch {
             map: self.map(),
             model: &name,
@@ -151,12 +169,16 @@ impl Init {
             scores: held.as_ref().unwrap_or(&scores),
             existing: &existing,
         };
+
+        // Prefer a binding that follows the model's alias. If this version does not fit the existing
+        // definitions, pin it: write a new binding that names the version by its number.
         let mut dir = OutputDir::new(sketch)?;
         let has_outputs = existing.binding.is_some() || existing.is_matched_by(&signature.outputs);
         if !has_outputs || Trial::new(&dir, &loaded.model).is_err() {
             dir.sketch.scores = &scores;
             dir.pin()?;
         }
+
         let outcome = Trial::new(&dir, &loaded.model)?.run(&dir, loaded, &self.expect);
         finish(env, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
     }
@@ -179,6 +201,7 @@ impl Init {
             let training = manifest.training;
             return Ok(Source { bytes, format, training, pretrained: None });
         }
+
         let is_dir = self.model.is_dir();
         let file = if is_dir { pretrained::model_file(&self.model)? } else { self.model.clone() };
         let bytes = read_model(&file)?;
@@ -229,13 +252,17 @@ impl Init {
         if !self.features.is_empty() {
             return listed(&self.features);
         }
+
         let found = listed(trained.columns);
         // A guess fails if the file has too few numbers, as when the previous version reads a vector.
         let is_guess = found.as_ref().map_or(trained.columns.is_empty(), Features::are_guessed);
-        match is_guess.then(|| listed(&existing.features)) {
-            Some(Ok(before)) if !existing.features.is_empty() => Ok(before.inherited()),
-            _ => found,
+        if is_guess
+            && let Ok(previous) = listed(&existing.features)
+            && !existing.features.is_empty()
+        {
+            return Ok(previous.inherited());
         }
+        found
     }
 
     /// The stem of the model file, or the map's name if the stem is empty or `model`.
@@ -253,11 +280,13 @@ impl Init {
 fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
     let written = dir.write()?;
     let commands = dir.commands(outcome);
+
     let mut text = String::new();
     for path in &written {
         let _ = writeln!(text, "wrote {}", path.display());
     }
     let _ = write!(text, "\nNext, with a node running (`embergrid node`):\n  {}", commands.join("\n  "));
+
     let object = json!({
         "files": written,
         "commands": commands,
@@ -267,8 +296,14 @@ fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
         "refused": { "rows": outcome.refused.rows, "reasons": outcome.refused.reasons },
     });
     env.output.answer(&object, text)?;
-    notes(dir, outcome).iter().for_each(|note| env.output.note(note));
-    Ok(outcome.report.iter().try_for_each(|report| report.check())?)
+
+    for note in notes(dir, outcome) {
+        env.output.note(note);
+    }
+    if let Some(report) = &outcome.report {
+        report.check()?;
+    }
+    Ok(())
 }
 
 /// Warnings about guesses and surprising results.
@@ -281,20 +316,31 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if let Some(before) = existing.binding.as_ref().filter(|_| dir.is_pinned) {
+    if dir.is_pinned
+        && let Some(before) = &existing.binding
+    {
         notes.push(format!(
             "{} does not fit this version: carry your edits over to the new binding, which follows no alias.",
             before.path.display()
         ));
     }
+
     if dir.needs_reference() {
         notes.push("The binding has `[reasons]`: add `--reference FILE` to `model deploy`.".to_owned());
     }
     if dir.replaces_vectors() {
-        notes.push("Vectors of two versions cannot be compared: searches are wrong until the job has scored every row.".to_owned());
+        notes.push(
+            "Vectors of two versions cannot be compared: searches are wrong until the job has scored every \
+             row."
+                .to_owned(),
+        );
     } else if let Some(command) = dir.rescore_command() {
-        notes.push(format!("Stored rows may keep their earlier scores. To replace those that no decision rests on: `{command}`."));
+        notes.push(format!(
+            "Stored rows may keep their earlier scores. To replace those that no decision rests on: \
+             `{command}`."
+        ));
     }
+
     notes.extend(
         dir.sketch.pretrained.iter().flat_map(|pretrained| pretrained_notes(&dir.sketch, pretrained)),
     );
@@ -309,6 +355,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
             ));
         }
     }
+
     if let Some(key) = table.key_column.as_ref().filter(|key| !key.is_distinct()) {
         notes.push(format!("Some rows have the same `{}`: only the last of them is kept.", key.name));
     }
@@ -332,6 +379,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
             "`{words}` without quotes is also null in the text column `{name}`: `--verbatim` would keep it."
         ));
     }
+
     if outcome.not_numbers > 0 {
         notes.push(format!(
             "{} rows score NaN: does the model take missing values?",
@@ -348,13 +396,14 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     notes
 }
 
-/// The guesses about a model of texts or images, and the statements that follow its load.
+/// Notes for a model of texts or images: a warning about guesses, and SQL statements to try after the load.
 fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String> {
     let Sketch { map, model, features, scores, .. } = sketch;
     let mut notes = Vec::new();
     if pretrained.is_guessed {
         notes.push(format!("The manifest is a guess: {}", pretrained::GUESS));
     }
+
     let Some(score) = scores.columns.iter().find(|score| score.stored) else { return notes };
     let sql = |statement: String| format!("\n  embergrid sql \"{}\"", statement.replace('"', "\\\""));
     let map = identifier(map);
@@ -364,6 +413,7 @@ fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String>
     notes.push(format!(
         "Scores follow the load. This counts the rows that still lack one, or were refused:{unscored}"
     ));
+
     if let (Kind::Vector(_), [feature]) = (score.kind, &features.columns()[..]) {
         let vector =
             format!("predict('{model}@{ALIAS}', '{output}', {} => 'your query')", identifier(feature));

@@ -1,4 +1,8 @@
-//! Matches columns to unnamed features by their order in the file, skipping likely labels.
+//! Guesses the features of a model that does not name them, for `embergrid init`.
+//!
+//! The columns are taken in the order of the sample file. That file is often the training data, so it may
+//! also hold the label, which the model predicts and must not read. Such columns are recognised by their
+//! names, and skipped.
 
 use embergrid_base::row::Kind;
 use embergrid_catalog::ElementKind;
@@ -33,7 +37,8 @@ fn is_among(column: &ColumnStats, names: &[&str]) -> bool {
     find_feature(&column.name, names.iter().copied()).is_some()
 }
 
-/// Picks the first `wanted` text or numeric columns; all of them if `wanted` is `None`.
+/// Picks the first `wanted` text or numeric columns among the `free` ones, which no input has taken yet; all
+/// of them if `wanted` is `None`.
 pub(super) fn choose<'t>(
     free: &[&'t ColumnStats],
     are_texts: bool,
@@ -48,6 +53,8 @@ pub(super) fn choose<'t>(
     let (labels, mut able): (Vec<&ColumnStats>, Vec<&ColumnStats>) =
         free.iter().copied().filter(is_able).partition(|column| is_among(column, &NEVER));
     let all = able.len() + labels.len();
+
+    // Drop each kind of doubtful column, but only if enough others remain.
     let is_unlikely = |column: &ColumnStats| is_among(column, &UNLIKELY);
     let is_identifier_or_empty =
         |column: &ColumnStats| !are_texts && column.kind() == Kind::Str && !column.is_mostly_numbers();
@@ -56,6 +63,7 @@ pub(super) fn choose<'t>(
             able.retain(|column| !is_spare(column));
         }
     }
+
     let wanted = wanted.unwrap_or(able.len());
     if able.len() < wanted {
         let what = if are_texts { "text" } else { "numeric" };
@@ -69,6 +77,7 @@ pub(super) fn choose<'t>(
         ))
         .hint("the file needs a column for each feature; `--features A,B,..` names them in order"));
     }
+
     able.truncate(wanted);
     Ok((able, if all == wanted { Found::ByOrder } else { Found::First }))
 }

@@ -1,4 +1,8 @@
-//! The files of one run of `init`, and the commands that apply them to a cluster.
+//! Writes the files that `embergrid init` has generated, and lists the commands that apply them to a cluster.
+//!
+//! The files are the map's schema, a directory with the model version and its manifest, the binding that
+//! scores the map with the model and, if the sample has no key column, a copy of it with row numbers.
+//! Existing files are never overwritten.
 
 use std::{
     fs::{self, File},
@@ -91,10 +95,12 @@ impl<'a> OutputDir<'a> {
                 Box::new(copy.reopen().map_err(|error| unreadable(copy.path(), &error))?),
             ));
         }
+
         if let Some((there, _)) = files.iter().find(|(path, _)| path.exists()) {
             return Err(Error::conflict(format!("{} already exists", there.display()))
                 .hint("choose another directory with `--out`, or move the file"));
         }
+
         fs::create_dir_all(&version).map_err(|error| unwritable(&version, &error))?;
         for (path, content) in &mut files {
             File::create_new(&*path)
@@ -104,6 +110,7 @@ impl<'a> OutputDir<'a> {
         Ok(files.into_iter().map(|(path, _)| path).collect())
     }
 
+    /// The shell commands that create the map, deploy the model, bind it and load the rows.
     pub(super) fn commands(&self, outcome: &Outcome) -> Vec<String> {
         let Sketch { map, model, table, rows, .. } = self.sketch;
         let word = |path: &Path| quoted(&path.to_string_lossy());
@@ -117,7 +124,12 @@ impl<'a> OutputDir<'a> {
         if self.is_pinned {
             commands.push(format!("embergrid model alias {model} {ALIAS} {}", self.sketch.version()));
         }
-        commands.extend(self.rescore_command().filter(|_| self.replaces_vectors()));
+        if self.replaces_vectors()
+            && let Some(rescore) = self.rescore_command()
+        {
+            commands.push(rescore);
+        }
+
         let rows = self.numbered.as_ref().map_or(rows, |(_, path)| path);
         let mut load = format!("embergrid map load {map} {} --key {}", word(rows), quoted(table.key.name()));
         if Format::of(rows) != Ok(Format::Csv) {
@@ -151,8 +163,8 @@ impl<'a> OutputDir<'a> {
         !self.sketch.has_tree_shap && binding.is_ok_and(|file| file.spec.reasons.is_some())
     }
 
-    /// The command that replaces the scores of earlier versions, if there are such versions. It is not among
-    /// the [`commands`](Self::commands), because it overwrites what was served, unless it
+    /// The command that replaces the scores of earlier versions, if there are such versions. It overwrites
+    /// scores that were served, so it is among the [`commands`](Self::commands) only if this version
     /// [replaces vectors](Self::replaces_vectors).
     pub(super) fn rescore_command(&self) -> Option<String> {
         let binding = BindingFile::parse("the binding", &self.binding.text).ok()?;
@@ -167,6 +179,7 @@ fn number_rows(sketch: &Sketch<'_>) -> Result<NamedTempFile> {
     let records = Records::open(Box::new(from), &sketch.table.dialect)?;
     let failed = |error| unwritable(&std::env::temp_dir(), &error);
     let mut copy = io::BufWriter::new(NamedTempFile::new().map_err(failed)?);
+
     let names = [sketch.table.key.name()].into_iter().chain(records.header.iter().map(String::as_str));
     writeln!(copy, "{}", csv_line(names.map(Cell::bare), b',')).map_err(failed)?;
     for (record, number) in records.zip(1_u64..) {

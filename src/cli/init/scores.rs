@@ -1,4 +1,8 @@
-//! Chooses the score columns from the model's outputs.
+//! Chooses and names the score columns, in which a map stores the model's outputs, for `embergrid init`.
+//!
+//! A model often gives more than is worth storing, such as a class and the probabilities of both classes. The
+//! useful elements become columns, and the others appear as comments in the generated files, for the user to
+//! enable.
 
 use embergrid_base::row::Kind;
 use embergrid_catalog::{ElementKind, OutputSignature, Quantity};
@@ -47,11 +51,13 @@ impl Scores {
         let (vectors, mut few): (Vec<_>, Vec<_>) =
             outputs.iter().partition(|output| output.name == EMBEDDING && is_number(output));
         few.retain(|output| (1..=MAX_ELEMENTS).contains(&output.elements.len()));
+
         for OutputSignature { name, elements, .. } in vectors {
             let column = scores.free_name(table, name.clone());
             let kind = Kind::Vector(elements.len() as u32);
             scores.columns.push(Score { name: column, kind, element: name.clone(), stored: true });
         }
+
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
         let best_class = [LABEL, CONFIDENCE];
@@ -68,6 +74,7 @@ impl Scores {
             };
             scores.add(table, output, outputs, stored);
         }
+
         if !scores.columns.is_empty() {
             return Ok(scores);
         }
@@ -92,17 +99,20 @@ impl Scores {
         (!columns.is_empty()).then(|| Scores { columns, labelled: self.labelled.clone() })
     }
 
+    /// Adds a column for each element of `output`, which is one of `outputs`.
     fn add(&mut self, table: &Table, output: &OutputSignature, outputs: &[OutputSignature], stored: Stored) {
-        // A class without an element gets a column only if it is stored, and can be computed.
+        // A binary classifier may output only the positive class. The negative class, which is the first
+        // label, then gets a column only if it is stored and can be computed.
         let is_implied = output.negative_class.is_some() && stored == Stored::Positive(1);
         let first = usize::from(is_implied || output.lacks_complement(outputs));
-        let of = &output.name;
+        let output_name = &output.name;
         let elements = Vec::from_iter(output.labels().skip(first));
+
         for (at, word) in label_words(&elements).into_iter().enumerate() {
             let name = match elements[at].starts_with(char::is_alphabetic) {
-                _ if is_implied || output.labels().count() == 1 => plain(single_name(of)),
+                _ if is_implied || output.labels().count() == 1 => plain(single_name(output_name)),
                 true => word,
-                false => format!("{}_{word}", plain(of)),
+                false => format!("{}_{word}", plain(output_name)),
             };
             self.columns.push(Score {
                 name: self.free_name(table, name),
@@ -111,8 +121,9 @@ impl Scores {
                 stored: stored == Stored::All || stored == Stored::Positive(first + at),
             });
         }
+
         if output.negative_class.is_some() || (elements.len() > 1 && !output.is_numbered()) {
-            self.labelled.push((of.clone(), output.labels().map(str::to_owned).collect()));
+            self.labelled.push((output_name.clone(), output.labels().map(str::to_owned).collect()));
         }
     }
 

@@ -1,5 +1,8 @@
 //! Carries the sections that `init` does not generate, such as `[decision]`, over from earlier definitions of
 //! a binding.
+//!
+//! A binding says how a map is scored with a model, and users add sections to it by hand. Without this step,
+//! applying the file for a new model version would drop them.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,7 @@ pub(super) fn carry_over(sketch: &Sketch<'_>, binding: Document) -> Result<Docum
     let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
     let own = parse(&binding)?;
     let latest = sketch.existing.binding.as_ref().map(parse).transpose()?;
+
     let mut lacking = BTreeMap::new();
     for earlier in
         sketch.existing.applied.get(&own.name).into_iter().chain(latest.as_ref().map(|file| &file.spec))
@@ -50,6 +54,7 @@ fn has_header(text: &str) -> bool {
     text.parse::<toml::Table>().is_ok_and(|root| root.contains_key("binding"))
 }
 
+/// The tables of a binding that `init` does not generate, by name.
 fn sections(spec: &BindingSpec) -> Result<BTreeMap<String, Json>> {
     let is_table = |value: &Json| value.parse::<BTreeMap<String, IgnoredAny>>().is_ok();
     let mut members: BTreeMap<String, Json> = Json::of(spec).parse()?;

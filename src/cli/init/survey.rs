@@ -1,5 +1,8 @@
-//! Detects the decimal separator and the null markers of a CSV file from all its cells. An ambiguous
-//! separator is an error.
+//! Detects the decimal separator and the null markers (such as `NA`) of a CSV file, for `embergrid init`.
+//!
+//! This is a first pass over all cells, before the columns get their types. Only columns of numbers count as
+//! evidence, because in a text column `NA` may be Namibia. An ambiguous separator, as in `1,234`, is an
+//! error.
 
 use std::io::Read;
 
@@ -11,12 +14,13 @@ use embergrid_types::{Error, Result};
 struct Column {
     /// Numbers with a point, or without decimals, and bools.
     plain: u64,
+    /// Those of the `plain` cells that have a decimal point.
     points: u64,
     /// Cells that are numbers with a decimal comma.
     commas: u64,
-    /// One whose comma could also be a thousands separator, as in `1,234`.
+    /// An example of a cell whose comma could also be a thousands separator, as in `1,234`.
     doubtful: Option<String>,
-    /// Whether one has a comma that can only be a decimal separator.
+    /// Whether some cell has a comma that can only be a decimal separator.
     is_certain: bool,
     /// The null markers seen.
     words: Vec<&'static str>,
@@ -25,22 +29,30 @@ struct Column {
 
 impl Column {
     fn see(&mut self, cell: &str) {
-        let is_number = |text: &str| text.parse::<f64>().is_ok();
         if cell.is_empty() {
-        } else if let Some(word) = WORDS.into_iter().find(|word| *word == cell) {
+            return;
+        }
+
+        let is_number = |text: &str| text.parse::<f64>().is_ok();
+        if let Some(word) = WORDS.into_iter().find(|word| *word == cell) {
             if !self.words.contains(&word) {
                 self.words.push(word);
             }
         } else if is_number(cell) || ["true", "false"].iter().any(|word| cell.eq_ignore_ascii_case(word)) {
             self.plain += 1;
-            self.points += u64::from(cell.contains('.'));
+            if cell.contains('.') {
+                self.points += 1;
+            }
         } else if is_number(&cell.replacen(',', ".", 1)) && !cell.contains('.') {
             self.commas += 1;
             let (whole, decimals) = cell.split_once(',').unwrap_or_default();
             let whole = whole.trim_start_matches(['-', '+']);
-            match decimals.len() == 3 && (1..=3).contains(&whole.len()) && !whole.starts_with('0') {
-                true => self.doubtful = Some(cell.to_owned()),
-                false => self.is_certain = true,
+            let may_be_thousands =
+                decimals.len() == 3 && (1..=3).contains(&whole.len()) && !whole.starts_with('0');
+            if may_be_thousands {
+                self.doubtful = Some(cell.to_owned());
+            } else {
+                self.is_certain = true;
             }
         } else {
             self.others += 1;
@@ -60,8 +72,11 @@ pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Diale
     let delimiter = records.delimiter;
     let mut columns: Vec<Column> = names.iter().map(|_| Column::default()).collect();
     for record in records {
-        columns.iter_mut().zip(record?.cells()).for_each(|(column, cell)| column.see(cell.text.trim()));
+        for (column, cell) in columns.iter_mut().zip(record?.cells()) {
+            column.see(cell.text.trim());
+        }
     }
+
     let mut dialect = given.clone();
     let of_numbers = || columns.iter().zip(&names).filter(|(column, _)| column.is_of_numbers());
     // If commas separate cells and other numbers have points, `"1,5"` is text.
@@ -77,6 +92,7 @@ pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Diale
         }
         dialect.decimal = Some(',');
     }
+
     if given.nulls.is_empty() {
         for (column, _) in of_numbers() {
             let new = column.words.iter().filter(|word| !dialect.nulls.iter().any(|known| known == *word));

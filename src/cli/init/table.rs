@@ -1,4 +1,8 @@
-//! Profiles a CSV file: its key, and the type and range of each column.
+//! Profiles the sample CSV file of `embergrid init`: its key, and the type and range of each column.
+//!
+//! The statistics decide the column types of the generated schema, and which columns can be inputs of the
+//! model. Unless the user names the key, it is a column of unique values with a name such as `id`. A file
+//! without such a column gets row numbers as its key.
 
 use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
@@ -48,7 +52,7 @@ pub(super) struct ColumnStats {
     is_identifier: bool,
     pub(super) empty: u64,
     filled: u64,
-    /// The length of all its cells.
+    /// The total length of its cells, in bytes.
     pub(super) bytes: u64,
     min: f64,
     max: f64,
@@ -91,10 +95,12 @@ impl Table {
             return Err(Error::invalid(format!("{}: it can be read only once", path.display()))
                 .hint("`init` reads the rows several times: save them in a file"));
         }
+
         let open = || File::open(path).map_err(|error| unreadable(path, &error));
         let dialect = survey::dialect(open()?, given).map_err(|error| error.within(path.display()))?;
         let mut table =
             Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))?;
+
         // A marker detected in numeric columns must not make a key null: `NA` is also Namibia.
         let is_literal = |key: &&ColumnStats| given.nulls.is_empty() && key.words > 0 && key.is_distinct();
         table.dialect.verbatim.extend(table.key_column.iter().filter(is_literal).map(|key| key.name.clone()));
@@ -122,6 +128,7 @@ impl Table {
         let records = Records::open(Box::new(source), &dialect)?;
         let cells = dialect.cells()?;
         let header = &records.header;
+
         if let Some(key) = key
             && header.iter().all(|name| name != key)
         {
@@ -131,6 +138,7 @@ impl Table {
                 None => error,
             });
         }
+
         let may_be_key = |name: &str| key.map_or(rank(name, map).is_some(), |key| key == name);
         let mut columns: Vec<ColumnStats> =
             header.iter().map(|name| ColumnStats::new(name, may_be_key(name))).collect();
@@ -143,30 +151,36 @@ impl Table {
                 continue;
             }
             rows += 1;
-            columns
-                .iter_mut()
-                .zip(record.cells())
-                .for_each(|(column, cell)| column.see(cell.text.trim(), &cells));
+            for (column, cell) in columns.iter_mut().zip(record.cells()) {
+                column.see(cell.text.trim(), &cells);
+            }
         }
         if rows == 0 {
             return Err(Error::invalid("the file has a header but no rows"));
         }
+
         let key = match key {
             Some(name) => chosen(&columns, name)?,
             None => guessed(&columns, map),
         };
         if key.is_generated() {
             // Once they are numbered, blank lines are rows.
-            columns.iter_mut().for_each(|column| column.empty += blank);
+            for column in &mut columns {
+                column.empty += blank;
+            }
         }
         if let Some(unit) = dialect.time_unit {
-            columns.iter_mut().for_each(|column| column.is_epoch = column.holds_times(unit));
+            for column in &mut columns {
+                column.is_epoch = column.holds_times(unit);
+            }
         }
+
         let (columns, key_column, ignored) = usable(columns, key.name());
         Ok(Table { columns, key, key_column, ignored, scores: Vec::new(), rows, dialect })
     }
 }
 
+/// The key that the user has named. Fails if its column has empty cells.
 fn chosen(columns: &[ColumnStats], name: &str) -> Result<Key> {
     match columns.iter().find(|column| column.name == name) {
         Some(column) if column.blanks() > 0 => {
@@ -229,6 +243,7 @@ fn rank(name: &str, map: &str) -> Option<usize> {
         "uuid" | "guid" | "index" | "row_id" => Some(2),
         _ => match name.strip_suffix("id").map(|stem| stem.trim_end_matches(['_', ' ', '-', '.'])) {
             Some(stem) if stem == map || stem == singular => Some(3),
+            // Any other name with a separator before `id`: `order_id`, but not `paid`.
             Some(stem) if stem.len() < name.len() - 2 => Some(4),
             _ => None,
         },
@@ -274,6 +289,7 @@ impl ColumnStats {
         }
     }
 
+    /// Adds one cell to the statistics. `cells` parses it in the file's dialect.
     fn see(&mut self, cell: &str, cells: &Cells) {
         if let Some(seen) = &mut self.distinct
             && !seen.insert(xxhash_rust::xxh3::xxh3_64(cell.as_bytes()))
@@ -282,9 +298,12 @@ impl ColumnStats {
         }
         if cell.is_empty() || cells.is_null(cell) {
             self.empty += 1;
-            self.words += u64::from(!cell.is_empty());
+            if !cell.is_empty() {
+                self.words += 1;
+            }
             return;
         }
+
         if self.filled == 0 || self.vector_len.is_some() {
             self.vector_len =
                 vector_len(cell).filter(|len| self.vector_len.is_none_or(|known| known == *len));
@@ -292,6 +311,7 @@ impl ColumnStats {
         self.filled += 1;
         self.bytes += cell.len() as u64;
         self.is_identifier |= is_identifier(cell);
+
         let Some(number) = cells.read(cell, Kind::F64).ok().and_then(|text| text.parse::<f64>().ok()) else {
             self.values.add(match cell {
                 _ if cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false") => Kind::Bool,
@@ -301,16 +321,22 @@ impl ColumnStats {
             self.first_text.get_or_insert_with(|| cell.to_owned());
             return;
         };
+
         match cell.parse() {
             Ok(integer) => self.values.add_integer(integer),
             Err(_) => self.values.add(Kind::F64),
         }
         self.numbers += 1;
-        self.empty += u64::from(number.is_nan());
-        self.fractions += u64::from(number.fract().abs() > 0.0);
+        if number.is_nan() {
+            self.empty += 1;
+        }
+        if number.fract().abs() > 0.0 {
+            self.fractions += 1;
+        }
         // Codes such as `12E345` parse as infinity.
         self.is_identifier |= number.is_infinite() && cell.contains(['e', 'E']);
-        (self.min, self.max) = (self.min.min(number), self.max.max(number));
+        self.min = self.min.min(number);
+        self.max = self.max.max(number);
     }
 
     fn holds_times(&self, unit: TimeUnit) -> bool {

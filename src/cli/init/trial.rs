@@ -1,4 +1,9 @@
-//! Scores the sample in this process with the generated files, as a cluster would.
+//! The trial run of `embergrid init`: scores the sample rows in this process with the generated files.
+//!
+//! The schema, the model's manifest and the binding are parsed from their texts and applied to a private
+//! catalog (the metadata of a cluster), with the code that a node uses. So the user learns of invalid
+//! definitions and refused rows before anything is deployed. With `--expect`, the scores are also compared
+//! with predictions in the file.
 
 use std::{fs::File, sync::Arc};
 
@@ -25,7 +30,7 @@ use crate::{
 
 /// The number of rows per batch.
 const BATCH_ROWS: usize = 1024;
-/// The rows that a model of texts or images is tried on, unless they are compared.
+/// The number of rows that a model of texts or images, which is slow, is tried on without `--expect`.
 const SLOW_ROWS: usize = 32;
 /// The maximum number of refused rows to report.
 const MAX_REPORTED: usize = 10;
@@ -68,13 +73,13 @@ impl Refused {
 
     /// Fails if more than half of `rows` were refused: the model does not fit the file.
     fn check(&self, rows: u64) -> Result<()> {
-        match self.reasons.first().filter(|_| self.rows * 2 > rows) {
-            Some(first) => Err(first.clone().within(format_args!(
+        match self.reasons.first() {
+            Some(first) if self.rows * 2 > rows => Err(first.clone().within(format_args!(
                 "{} of {} rows are refused",
                 count(self.rows),
                 count(rows)
             ))),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 }
@@ -86,6 +91,7 @@ impl Trial {
         let mut file = BindingFile::parse("the binding", &dir.binding.text)?;
         // Reasons change no score, and may need reference rows, which only a deploy has.
         file.spec.reasons = None;
+
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
         let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
         let version = ModelVersion {
@@ -102,6 +108,7 @@ impl Trial {
             outputs,
             training: manifest.training,
         };
+
         let node = Node {
             id: NodeId(1),
             name: "trial".into(),
@@ -127,6 +134,7 @@ impl Trial {
         ] {
             catalog.apply(&command)?;
         }
+
         let map = catalog.map(sketch.map)?;
         let schema = map.schema().ok_or_else(|| Error::internal("the map has no schema"))?.clone();
         let mut binding = binding::compile(catalog.binding(&file.name)?, map, &version)?;
@@ -153,27 +161,42 @@ impl Trial {
             (!expect.is_empty()).then(|| Comparison::new(expect, &self.outputs, expect::TOLERANCE));
         let models = Models::default();
         models.insert(self.binding.model.load_key, model);
+
         let (path, _) = dir.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         let max_rows =
             if dir.sketch.pretrained.is_some() && expect.is_empty() { SLOW_ROWS } else { usize::MAX };
         let mut lines =
             embergrid_row_files::read(Box::new(file), Format::Csv, &self.shape)?.take(max_rows).peekable();
+
         let mut not_numbers = 0;
         let mut refused = Refused::default();
         while lines.peek().is_some() {
             for line in self.score(&models, lines.by_ref().take(BATCH_ROWS))? {
-                let Some((line, scores)) = line.map_err(|reason| refused.add(reason)).ok() else { continue };
+                let (line, scores) = match line {
+                    Ok(scored) => scored,
+                    Err(reason) => {
+                        refused.add(reason);
+                        continue;
+                    }
+                };
                 let scores = scores.iter().map(|score| score.value.scalar());
-                not_numbers += u64::from(scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)));
+                if scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)) {
+                    not_numbers += 1;
+                }
+
                 let row = RowRef::trusted(schema, &line.row)?;
                 let is_unscored = columns.iter().any(|at| schema.columns()[*at].is_score && row.is_null(*at));
-                let Some(comparison) = comparison.as_mut().filter(|_| !is_unscored) else { continue };
+                if is_unscored {
+                    continue;
+                }
+                let Some(comparison) = &mut comparison else { continue };
                 let expected: Vec<_> = columns.iter().map(|at| scalar_to_json(row.value(*at))).collect();
                 let name = format!("line {} (key {})", line.number, line.key);
                 comparison.add(&name, &scores.map(scalar_to_json).collect::<Vec<_>>(), &expected);
             }
         }
+
         let table = dir.sketch.table;
         let rows = table.rows.min(max_rows as u64);
         refused.check(rows)?;
@@ -181,10 +204,16 @@ impl Trial {
         Ok(Outcome { rows, refused, computed: self.computed(table), not_numbers, report })
     }
 
+    /// The file's columns that the grid computes, which `map load` must be told to ignore. It skips those of
+    /// an export by itself.
     fn computed(&self, table: &Table) -> Vec<String> {
+        if table.is_export() {
+            return Vec::new();
+        }
+
         let is_generated = |name: &&String| self.shape.schema.named(name).is_some_and(Column::is_generated);
         let names = table.columns.iter().map(|column| &column.name).filter(is_generated).chain(&table.scores);
-        names.filter(|_| !table.is_export()).cloned().collect()
+        names.cloned().collect()
     }
 
     /// Scores a batch of lines. Returns each with its scores or its error, in file order.
@@ -199,6 +228,7 @@ impl Trial {
             Err(Fault::Input(error)) => Err(error),
         });
         let lines: Vec<Result<Line>> = lines.collect::<Result<_>>()?;
+
         let rows = lines.iter().map(|line| {
             let line = line.as_ref().map_err(Error::clone)?;
             Ok((RowRef::trusted(&self.shape.schema, &line.row)?, line.key.payload()))

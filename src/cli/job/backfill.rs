@@ -1,4 +1,6 @@
-//! `embergrid job backfill`
+//! `embergrid job backfill`: starts or follows the background job that computes features for rows that a map
+//! already stores. Those are features that were added later, or those of old events that were loaded as
+//! history.
 
 use clap::Args;
 
@@ -37,6 +39,7 @@ impl Backfill {
             let loss = format!("this replaces the windows that were served for all rows of {}", self.map);
             confirm(env.output, self.yes, &loss)?;
         }
+
         let interrupt = Interrupt::listen()?;
         let client = env.connect().await?;
         let map = client.map(&self.map).await?;

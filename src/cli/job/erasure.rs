@@ -1,4 +1,8 @@
-//! The text of an erasure's report.
+//! Formats the report of an erasure, the job of `embergrid map erase` that removes all data of an entity,
+//! such as a person.
+//!
+//! The report says what was removed, whether it has also been purged from the nodes' logs, and which copies
+//! the job cannot reach.
 
 use embergrid_api::report::{
     erasure::{Erasure, ErasureCounts},
@@ -9,6 +13,7 @@ use embergrid_types::counted;
 /// The lines that follow the summary of a job; empty unless it is an erasure.
 pub(super) fn details(job: &Job) -> String {
     let Some(Erasure { counts: Some(counts), unreached, .. }) = &job.erasure else { return String::new() };
+
     let at_least = if job.state == JobState::Done { "" } else { "at least " };
     let mut lines = vec![format!(
         "removed {at_least}{}, and erased values in {at_least}{} and {}",
@@ -30,7 +35,8 @@ pub(super) fn later_rows(job: &Job) -> u64 {
 fn outcome(job: &Job, counts: &ErasureCounts) -> &'static str {
     match job.state {
         JobState::Done if *counts == ErasureCounts::default() => {
-            "nothing has matched: check the spelling; the value of an expression such as `lower(email)` is its result"
+            "nothing has matched: check the spelling; the value of an expression such as `lower(email)` is \
+             its result"
         }
         JobState::Done if later_rows(job) > 0 => {
             "the entities have written rows meanwhile, which stay; all earlier ones have left the log"
@@ -43,7 +49,8 @@ fn outcome(job: &Job, counts: &ErasureCounts) -> &'static str {
             "interrupted work is not counted, and the erasure may be incomplete: to finish it, run it again"
         }
         JobState::Running | JobState::Paused => {
-            "the job is done when the last byte has left the log: `storage.purge_grace_s` or more after its stage `purge` begins"
+            "the job is done when the last byte has left the log: `storage.purge_grace_s` or more after its \
+             stage `purge` begins"
         }
     }
 }

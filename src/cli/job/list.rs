@@ -1,4 +1,4 @@
-//! `embergrid job list`
+//! `embergrid job list`: prints a table of the cluster's recent background jobs and their progress.
 
 use clap::Args;
 use embergrid_api::{admin::ListJobs, report::job::JobKind};

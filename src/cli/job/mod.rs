@@ -1,4 +1,7 @@
 //! `embergrid job`: background computations over a map, run on the nodes that hold its rows.
+//!
+//! This file dispatches the subcommands, and formats the one-line summary of a job, which `embergrid map`
+//! prints too.
 
 use clap::{Args, Subcommand};
 use embergrid_api::{
@@ -111,8 +114,11 @@ pub(super) fn text(job: &report::Job) -> String {
         }
         JobKind::Backfill => (format!("backfills {} of {}", job.features.join(", "), job.map), "done"),
     };
-    let stage = job.stage.as_ref().filter(|_| job.state != JobState::Done);
-    let stage = stage.map(|stage| format!(" in stage {stage}")).unwrap_or_default();
+
+    let stage = match &job.stage {
+        Some(stage) if job.state != JobState::Done => format!(" in stage {stage}"),
+        _ => String::new(),
+    };
     let counts = match [job.done, job.total, job.refused].map(|rows| rows.map(count)) {
         [Some(rows), Some(total), Some(refused)] if job.kind != JobKind::Erasure => {
             format!(", {rows} of {total} rows {done}, {refused} refused")
@@ -127,11 +133,16 @@ pub(super) fn text(job: &report::Job) -> String {
         None => String::new(),
         Some(rows) => format!(", {} with a value that windows have counted", count(rows)),
     };
-    let mut user = job.started_by.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
-    let successor = job.user.as_ref().filter(|_| job.user != job.started_by);
-    user.extend(successor.map(|user| format!(", resumed by {user},")));
+
+    let mut users = job.started_by.as_ref().map(|user| format!(" of {user}")).unwrap_or_default();
+    if job.user != job.started_by
+        && let Some(user) = &job.user
+    {
+        users += &format!(", resumed by {user},");
+    }
+
     format!(
-        "job {}{user} {task}: {}{stage}{reason}{counts}{kept}{uncounted}, in {}",
+        "job {}{users} {task}: {}{stage}{reason}{counts}{kept}{uncounted}, in {}",
         job.job,
         job.state,
         duration(job.seconds)

@@ -1,4 +1,7 @@
-//! Follows a job, with a progress bar.
+//! Follows a background job with a progress bar, and turns its outcome into the command's exit status.
+//!
+//! The job runs in the cluster, and the command only polls it. Ctrl-C or a lost connection therefore ends the
+//! command but not the job, and the user is told how to manage it later.
 
 use std::time::Duration;
 
@@ -39,10 +42,7 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
     let [refused, total] = [job.refused, job.total].map(Option::unwrap_or_default);
     match job.state {
         JobState::Cancelled => Err(Error::conflict(format!("job {} was cancelled", job.job)).into()),
-        JobState::Failed => Err(Error::conflict(format!(
-            "job {} failed: {reason}", job.job
-        ))
-        .into()),
+        JobState::Failed => Err(Error::conflict(format!("job {} failed: {reason}", job.job)).into()),
         JobState::Paused if job.reason.is_some() => {
             Err(Error::conflict(format!("job {} has paused: {reason}", job.job))
                 .hint(format!("remove the cause, then run `embergrid job resume {}`", job.job))
@@ -52,9 +52,8 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
             .hint(format!("run `embergrid job resume {}`", job.job))
             .into()),
         JobState::Done if let rows @ 1.. = super::erasure::later_rows(job) => {
-            Err(Error::conflict(format!("rows that the erased entities have written meanwhile: {}", count(rows)))
-                .hint("stop their writes, and erase them again")
-                .into())
+            let message = format!("rows that the erased entities have written meanwhile: {}", count(rows));
+            Err(Error::conflict(message).hint("stop their writes, and erase them again").into())
         }
         JobState::Done if let Some(error) = super::verify::failure(job) => Err(error.into()),
         JobState::Done if job.kind == JobKind::Update && refused > 0 => Err(Error::invalid(format!(
@@ -63,7 +62,10 @@ pub(crate) fn check_outcome(job: &Job) -> Result {
             count(refused),
             count(total)
         ))
-        .hint("the others are updated, and another job would update them again unless its `--where` excludes them")
+        .hint(
+            "the others are updated, and another job would update them again unless its `--where` excludes \
+             them",
+        )
         .into()),
         _ => Ok(()),
     }
@@ -81,9 +83,12 @@ pub(crate) async fn follow(
     let mut failed_polls = 0;
     let mut reported = None;
     let was_running = job.state == JobState::Running;
+
     while was_running && is_active(&job) {
         let processed = job.done.unwrap_or(0) + job.refused.unwrap_or(0);
-        if let Some(reason) = job.reason.as_ref().filter(|_| job.reason != reported) {
+        if job.reason != reported
+            && let Some(reason) = &job.reason
+        {
             progress.suspend(|| env.output.note(format_args!("the job is held up: {reason}")));
             reported = Some(reason.clone());
         }
@@ -92,6 +97,7 @@ pub(crate) async fn follow(
         let note =
             if job.state == JobState::Paused { "paused" } else { job.stage.as_deref().unwrap_or_default() };
         progress.set_message(note.to_owned());
+
         tokio::select! {
             () = interrupt.wait() => {
                 progress.finish_and_clear();
@@ -100,8 +106,12 @@ pub(crate) async fn follow(
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
+
         match client.job(job.job).await {
-            Ok(seen) => (job, failed_polls) = (seen, 0),
+            Ok(polled) => {
+                job = polled;
+                failed_polls = 0;
+            }
             Err(error) if error.is_transient() && failed_polls < MAX_FAILED_POLLS => {
                 failed_polls += 1;
                 // Reconnect, in case the node has failed.
@@ -116,10 +126,13 @@ pub(crate) async fn follow(
             }
         }
     }
+
     progress.finish_and_clear();
     Ok(job)
 }
 
+/// Whether to keep following the job. A pause that has a reason ends the wait, because the user must first
+/// remove its cause.
 fn is_active(job: &Job) -> bool {
     job.state == JobState::Running || (job.state == JobState::Paused && job.reason.is_none())
 }
@@ -128,7 +141,7 @@ fn is_active(job: &Job) -> bool {
 fn note_detached(env: &CommandEnv, job: &Job) {
     let id = job.job;
     env.output.note(format_args!(
-        "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
-         `embergrid job resume {id}` or `embergrid job cancel {id}`"
+        "job {id} continues in the background; manage it with `embergrid job show {id}`, \
+         `embergrid job pause {id}`, `embergrid job resume {id}` or `embergrid job cancel {id}`"
     ));
 }

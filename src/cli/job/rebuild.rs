@@ -1,4 +1,6 @@
-//! `embergrid job rebuild`
+//! `embergrid job rebuild`: starts and follows the job that recomputes a map's live windows from its stored
+//! rows. A live window is the summary of an entity's recent events, from which new rows get their rolling
+//! features.
 
 use clap::Args;
 use embergrid_client::admin::StartRebuild;

@@ -1,4 +1,5 @@
-//! `embergrid job score`
+//! `embergrid job score`: starts and follows the job that scores the stored rows of a map with the model of
+//! one of its bindings, for example after a new model version was deployed.
 
 use clap::Args;
 use embergrid_api::admin::StartScoring;
@@ -12,9 +13,8 @@ use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, para
 /// The job runs on each partition's primary. It continues if this command ends or a node fails, and does not
 /// score a row again.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  embergrid job score screening --binding screening-malignant --where 'malignant is null'"
-)]
+#[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant \
+                  --where 'malignant is null'")]
 pub(super) struct Score {
     /// The map's name.
     map: String,

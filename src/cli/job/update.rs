@@ -1,4 +1,5 @@
-//! `embergrid job update`
+//! `embergrid job update`: starts and follows the job that changes all matching rows of a map, with SQL or
+//! with a WebAssembly processor.
 
 use clap::{ArgGroup, Args};
 use embergrid_client::{Invocation, UpdateJobOptions};
@@ -15,7 +16,8 @@ use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt, para
 #[command(
     group = ArgGroup::new("operation").required(true),
     group = ArgGroup::new("rows").required(true),
-    after_help = "Example:\n  embergrid job update accounts 'SET cents = cents - :fee' --where 'cents >= :fee' --param fee=5"
+    after_help = "Example:\n  embergrid job update accounts 'SET cents = cents - :fee' \
+                  --where 'cents >= :fee' --param fee=5"
 )]
 pub(super) struct Update {
     /// The map's name.
@@ -50,9 +52,11 @@ impl Update {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let condition = self.condition.as_deref().map(|text| self.params.sql(text)).transpose()?;
         let update = self.update.as_deref().map(|text| self.params.sql(text)).transpose()?;
+
         let client = env.connect().await?;
         let map = client.map(&self.map).await?;
         let interrupt = Interrupt::listen()?;
+
         let options = UpdateJobOptions { decide_again: self.decide_again, correct: false };
         let job = match &self.processor {
             Some(name) => {

@@ -1,4 +1,8 @@
 //! `embergrid job verify`, and the text of its report.
+//!
+//! The job audits a map's rolling features, which are aggregates over the earlier events of an entity such as
+//! a card. It recomputes them from the stored rows, and compares the result with the values stored in each
+//! row and with the live windows, from which the next rows get theirs.
 
 use clap::Args;
 use embergrid_api::{
@@ -98,7 +102,8 @@ fn heading(check: Check) -> &'static str {
         Check::Rows => "rows: the stored features of the map's own entity",
         Check::States => "states: the live windows of all entities",
         Check::Context => {
-            "context: the stored windows of other entities, which may differ for events that were in flight together"
+            "context: the stored windows of other entities, which may differ for events that were in flight \
+             together"
         }
     }
 }

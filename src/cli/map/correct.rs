@@ -1,4 +1,8 @@
-//! `embergrid map correct`
+//! `embergrid map correct`: changes stored events, whose columns are otherwise fixed by their first write.
+//!
+//! An SQL update runs as a job in the cluster, and a file is sent like a load. In both cases the live windows
+//! (the summaries from which new rows get their rolling features) may have counted the old values. The
+//! command then starts a job that rebuilds them.
 
 use clap::{ArgGroup, Args};
 use embergrid_client::{
@@ -112,7 +116,10 @@ pub(super) async fn rebuild(env: &CommandEnv, map: &Map) -> Result<Job> {
     let request = StartRebuild { map: map.name(), ..StartRebuild::default() };
 
     let started = client.call(request).await.map_err(|error| {
-        error.within("the rows are corrected, but the live windows count their old values until `embergrid job rebuild` succeeds")
+        error.within(
+            "the rows are corrected, but the live windows count their old values until \
+             `embergrid job rebuild` succeeds",
+        )
     })?;
     env.output.note(format_args!("windows have counted the old values; job {} rebuilds them", started.job));
     job::follow(env, client, started, interrupt).await

@@ -1,4 +1,5 @@
-//! `embergrid map create`
+//! `embergrid map create`: creates or alters a map from a schema file. The flags of a plain map are turned
+//! into such a file, so the cluster handles both alike.
 
 use std::path::PathBuf;
 
@@ -62,6 +63,8 @@ impl Create {
         let client = env.connect().await?;
         let applied = client.create_map_with(&self.map, schema.as_deref(), self.force).await?;
         let map = applied.resource.clone().typed::<MapSpec>()?;
+
+        // Added features start a job for the stored rows, which the user should know of.
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) = jobs
             .iter()
@@ -73,6 +76,7 @@ impl Create {
                 job.features.join(", ")
             ));
         }
+
         let kind = map.spec.kind.name();
         let size = match map.spec.kind {
             ValueKind::Feature => format!(" with {} columns", super::column_count(&map)),
@@ -87,7 +91,7 @@ impl Create {
         Ok(env.output.answer(&applied, text)?)
     }
 
-    /// The schema file of a plain map, which says what its flags say; none without any.
+    /// Renders the flags of a plain map as a schema file; `None` if no flag is set.
     fn plain_schema(&self) -> Option<String> {
         let mut settings = Expiry { ttl_ms: self.ttl, max_idle_ms: self.max_idle }.to_toml();
         settings.extend(self.when_full.iter().map(|how| format!("when_full = \"{how}\"\n")));

@@ -1,4 +1,4 @@
-//! `embergrid map drop`
+//! `embergrid map drop`: deletes a map, after a confirmation unless it is known to be empty.
 
 use clap::Args;
 use serde_json::json;
@@ -25,6 +25,7 @@ impl Drop {
             let rows = rows.map_or("its rows".to_owned(), |rows| format!("its {} rows", count(rows)));
             confirm(env.output, self.yes, &format!("this drops the map {} and {rows}", self.map))?;
         }
+
         client.drop_map(&self.map).await?;
         Ok(env.output.answer(
             &json!({ "map": self.map, "rows": rows }),

@@ -1,4 +1,8 @@
-//! `embergrid map erase`
+//! `embergrid map erase`: confirms, starts and follows the job that removes all data of an entity, such as a
+//! card holder.
+//!
+//! Unlike `map remove`, it also reaches the windows (the summaries of recent events behind rolling features),
+//! the values copied into other rows, and the nodes' logs.
 
 use std::collections::BTreeMap;
 
@@ -48,23 +52,33 @@ impl Erase {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
         let map = client.map(&self.map).await?.description();
+
         let values = counted((self.values.len() + self.also.len()) as u64, "value");
         let mut loss = format!(
-            "this erases all rows and windows of {values} in the map {}, and purges the log of all maps, so paused sinks overrun",
+            "this erases all rows and windows of {values} in the map {}, and purges the log of all maps, so \
+             paused sinks overrun",
             self.map
         );
+        // Warn if the person is named only by another entity, such as an email, and not by the map's own
+        // affinity column, such as the card.
         let own = map.schema.as_ref().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
-        if let Some((own, entity)) = own.zip(self.entity.as_ref()).filter(|_| map.event_time.is_some())
+        if map.event_time.is_some()
+            && let Some(own) = own
+            && let Some(entity) = &self.entity
             && entity != own
             && self.also.iter().all(|(other, _)| other != own)
         {
             loss += &format!(
-                " (some values can be traced only by `{own}`: look it up while the rows exist, and add `--also {own}=VALUE`)"
+                " (some values can be traced only by `{own}`: look it up while the rows exist, and add \
+                 `--also {own}=VALUE`)"
             );
         }
         confirm(env.output, self.yes, &loss)?;
+
         let mut also = BTreeMap::<_, Vec<_>>::new();
-        self.also.into_iter().for_each(|(entity, value)| also.entry(entity).or_default().push(value));
+        for (entity, value) in self.also {
+            also.entry(entity).or_default().push(value);
+        }
         let interrupt = Interrupt::listen()?;
         let expected = Some((map.cluster, map.id.0));
         let started = client
@@ -80,7 +94,8 @@ pub(super) fn note_other_windows(env: &CommandEnv, map: &Map) {
     let entities = Vec::from_iter(description.context_entities()).join("`, `");
     if !entities.is_empty() {
         env.output.note(format_args!(
-            "the windows of `{entities}` may still hold values of the rows, and copy them into new ones; to erase a person, run `embergrid map erase`"
+            "the windows of `{entities}` may still hold values of the rows, and copy them into new ones; to \
+             erase a person, run `embergrid map erase`"
         ));
     }
 }

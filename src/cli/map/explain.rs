@@ -1,4 +1,4 @@
-//! `embergrid map explain`
+//! `embergrid map explain`: asks the cluster why a stored row got its score, and prints the answer.
 
 use clap::Args;
 use embergrid_types::Key;

@@ -1,4 +1,6 @@
-//! `embergrid map export`
+//! `embergrid map export`: streams the result of a query into a file or to stdout.
+//!
+//! A regular file is written under a temporary name, so a failed export leaves the old one intact.
 
 use std::{
     io::{self, BufWriter, IsTerminal, Write},
@@ -32,7 +34,8 @@ use crate::{
 /// with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" --param risk=0.9"
+    after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" \
+                  --param risk=0.9"
 )]
 pub(super) struct Export {
     /// The map's name.
@@ -63,6 +66,7 @@ impl Export {
             let error = Error::invalid("Parquet is binary, and stdout is a terminal");
             return Err(error.hint("give a file, or redirect the output").into());
         }
+
         let predicate = self.params.sql(self.predicate.as_deref().unwrap_or_default())?;
         let map = env.map(&self.map).await?;
         let exporter = Exporter::new(exported_map(&map.description())?, format)?;
@@ -71,6 +75,7 @@ impl Export {
             write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(env);
             return Ok(());
         }
+
         let written = self.write_file(rows, exporter).await?;
         written.note(env);
         let shown = self.file.display().to_string();
@@ -91,7 +96,8 @@ impl Export {
                 tokio::select! {
                     written = writing => written?,
                     () = interrupt.wait() => {
-                        return Err(Error::unavailable(format!("interrupted: {} is unchanged", self.file.display())).into());
+                        let message = format!("interrupted: {} is unchanged", self.file.display());
+                        return Err(Error::unavailable(message).into());
                     }
                 }
             }
@@ -155,6 +161,8 @@ fn encode_row(exporter: &mut Exporter, key: &Key, row: &Row) -> Result<Vec<u8>> 
     Ok(exporter.push(key, row.columns()?, row.version, &model_of)?)
 }
 
+/// Writes all rows. Those of a map with rolling features are held back and sorted by their creation, so that
+/// loading the file gives the same features.
 async fn write(
     mut rows: Rows,
     mut exporter: Exporter,
@@ -170,6 +178,7 @@ async fn write(
         let line = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes));
         writeln!(out, "{}", visible(&line))
     };
+
     emit(exporter.header())?;
     let mut written = Summary::default();
     let mut events = Vec::new();
@@ -180,10 +189,12 @@ async fn write(
             None => emit(encode_row(&mut exporter, &key, &row)?)?,
         }
     }
+
     events.sort_by_key(|(created, ..)| *created);
     for (_, key, row) in events {
         emit(encode_row(&mut exporter, &key, &row)?)?;
     }
+
     emit(exporter.finish()?)?;
     out.flush()?;
     Ok(written)

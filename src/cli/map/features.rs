@@ -1,4 +1,4 @@
-//! `embergrid map features`
+//! `embergrid map features`: reads the current rolling features of one entity, without writing a row.
 
 use clap::Args;
 use embergrid_base::row::{Scalar, features_to_json, scalar_to_json};
@@ -29,6 +29,9 @@ impl Features {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let map = env.map(&self.map).await?;
         let description = map.description();
+
+        // The map's own entity is its affinity column. The features of any other, such as a merchant, belong
+        // to the map's context and are read by another call.
         let own =
             description.schema.as_ref().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
         let is_context = |name: &&String| {
@@ -38,10 +41,15 @@ impl Features {
             Some(entity) => map.get_features_of(entity, &self.value, self.at).await?,
             None => map.get_features_at(&self.value, self.at).await?,
         };
+
         let row = row.columns()?;
         if self.at.is_some() && row.features().all(|(_, value)| value.is_null()) {
-            env.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
+            env.output.note(
+                "features are null if `--at` precedes the entity's newest event by more than the map's \
+                 lateness",
+            );
         }
+
         let features = features_to_json(row);
         let lines = Vec::from_iter(row.features().map(|(name, value)| match value {
             Scalar::Vector(_) => format!("{name} = {}", scalar_to_json(value)),

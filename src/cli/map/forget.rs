@@ -1,4 +1,5 @@
-//! `embergrid map forget`
+//! `embergrid map forget`: discards the summaries of past events from which an entity's rolling features
+//! (time-window aggregates) are computed.
 
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ impl Forget {
             (None, Some(entity)) => map.forget_of(entity, value).await?.into(),
             (None, None) => map.forget(value).await?.into(),
         };
+
         super::erase::note_other_windows(env, &map);
         let text = format!("entities of {} that were forgotten: {}", self.map, count(forgotten));
         Ok(env.output.answer(&json!({ "map": self.map, "forgotten": forgotten }), text)?)

@@ -1,4 +1,4 @@
-//! `embergrid map get`
+//! `embergrid map get`: reads one row by its key, and prints it.
 
 use clap::Args;
 use embergrid_types::{Error, Key};

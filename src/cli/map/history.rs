@@ -1,4 +1,8 @@
 //! The options of `map load` for history and labels, and the replay that follows a load of history.
+//!
+//! A live write reads its *context*, values from other rows and entities, as they are now. That would be
+//! wrong for old events. So they are loaded as *history*, without context and scores, and a backfill job then
+//! replays them in order to compute both.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The arguments that `map load` and `map update` share.
+//! The input file of `map load`, `map update` and `map correct`: its arguments, and how it is opened as a
+//! stream of parsed lines.
 
 use std::{io, path::PathBuf};
 
@@ -30,7 +31,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Reads the file from its start: as whole rows, or as the updates that the plan is for.
+    /// Reads the file from its start: as whole rows or, if the plan's mode takes them, as patches that set
+    /// only some columns.
     pub(super) fn open(&self, map: &Description, plan: &LoadPlan) -> Result<Lines> {
         let file = &self.file;
         let shape = self.shape(map, plan)?;
@@ -41,6 +43,7 @@ impl Input {
                 false => embergrid_row_files::read_path(file, format, &shape),
             };
         }
+
         let patcher = Patcher::new(shape.schema.clone())?;
         let affinity = shape.schema.affinity();
         let shape = Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..shape };

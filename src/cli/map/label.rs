@@ -1,4 +1,5 @@
-//! `embergrid map label`
+//! `embergrid map label`: sets one label of a row. A label is a column whose value becomes known after the
+//! row was scored, such as whether a payment was fraud.
 
 use clap::Args;
 use embergrid_api::admin::SetLabel;
@@ -45,13 +46,15 @@ impl Label {
         let Label { map, key, label, value, affinity, previous } = self;
         let set = format!("set {label} of {key}");
         let unchanged = format!("{label} of {key} has that value already");
+
         let client = env.connect().await?;
         let schema = client.map(&map).await?.description().schema.clone();
         let is_text = schema.is_some_and(|schema| {
-            schema.named(&label).is_some_and(|it| matches!(it.kind, Kind::Str | Kind::Bytes))
+            schema.named(&label).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))
         });
         let value = parse_value(value, is_text);
         let previous = previous.map(|text| parse_value(text, is_text));
+
         let reply = client.call(SetLabel { map, key, affinity, label, value, previous }).await?;
         Ok(env.output.answer(&reply, if reply.changed { set } else { unchanged })?)
     }

@@ -1,4 +1,5 @@
-//! `embergrid map list`
+//! `embergrid map list`: prints a table of all maps. A map whose rows cannot be counted is still listed, with
+//! `-` if the user may not read it and `?` if it is unavailable.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,10 +25,12 @@ impl List {
         let client = Client::with_options(Options { timeout: RETRY_FOR, ..env.client_options()? }).await?;
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let maps = client.maps().await?;
+
         // The JSON has no sizes: counting takes the grant `read`, and every partition.
-        let listed = Vec::from_iter(maps.iter().filter(|_| !env.output.json()));
+        let listed: Vec<_> = if env.output.json() { Vec::new() } else { maps.iter().collect() };
         let sizes = stream::iter(&listed).map(async |map| client.map(&map.name).await?.size().await);
         let sizes: Vec<_> = sizes.buffered(CONCURRENT_COUNTS).collect().await;
+
         for (map, size) in listed.into_iter().zip(sizes) {
             let rows = match size {
                 Err(error) if error.class == Class::Denied => "-".to_owned(),

@@ -1,4 +1,8 @@
-//! `embergrid map load`
+//! `embergrid map load`: sends a file of rows to a map, and runs the jobs that must follow.
+//!
+//! Old events that are loaded as history get their features and scores from a *replay* job. If the load has
+//! corrected stored events, a *rebuild* job recomputes the windows that counted their old values. The report
+//! is printed before any error is returned, so that the user learns what was stored.
 
 use clap::Args;
 use embergrid_client::{Error, LoadReport, report::job::Job};
@@ -60,6 +64,7 @@ impl Load {
         let options = self.history.options(self.skip_errors);
         let map = env.map(&self.map).await?;
         let mut sending = Sending::open(&map, &self.input, options, env.output, &interrupt).await?;
+
         let started = now();
         let (mut loaded, ended) = sending.run().await;
         let seconds = started.elapsed().as_millis() as f64 / 1e3;
@@ -68,6 +73,7 @@ impl Load {
         {
             loaded.notes.push(EXPORT.into());
         }
+
         let replayed = match ended {
             Ok(()) if loaded.is_ready_for_replay() && !self.history.no_replay => {
                 history::replay(env, &map, interrupt).await.map(Some)
@@ -77,25 +83,34 @@ impl Load {
         let replay = replayed.as_ref().ok().and_then(Option::as_ref);
         if loaded.needs_replay && replay.is_none() && loaded.acknowledged > 0 {
             env.output.note(format_args!(
-                "new rows have no context and no scores yet: when all history is loaded, run `embergrid job backfill {}`",
+                "new rows have no context and no scores yet: when all history is loaded, run \
+                 `embergrid job backfill {}`",
                 self.map
             ));
         }
+
         let rebuilt =
             if loaded.needs_rebuild { correct::rebuild(env, &map).await.map(Some) } else { Ok(None) };
+
         print(env, &loaded, seconds, replay, rebuilt.as_ref().ok().and_then(Option::as_ref))?;
         if replay.is_some_and(|job| job.state == embergrid_client::report::job::JobState::Done) {
             history::note_unscored(env, &map).await;
         }
-        replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
+
+        if let Some(replay) = replayed? {
+            job::check_outcome(&replay)?;
+        }
         correct::check_rebuild(rebuilt)?;
-        let late = sending.first_late_line.filter(|_| !self.allow_late);
-        late.map_or(Ok(()), |line| Err(too_late(loaded.late, line).into()))
+        if !self.allow_late
+            && let Some(line) = sending.first_late_line
+        {
+            return Err(too_late(loaded.late, line).into());
+        }
+        Ok(())
     }
 }
 
-/// Prints the report of a load, with the jobs that have replayed it, and rebuilt the windows that it has
-/// corrected.
+/// Prints the report of a load, followed by those of its replay and rebuild jobs.
 fn print(
     env: &CommandEnv,
     loaded: &LoadReport,
@@ -125,8 +140,12 @@ fn print(
 
 fn too_late(rows: u64, first_line: u64) -> Error {
     Error::invalid(format!(
-        "rows that were too late to get rolling features, and are stored with nulls for them: {}, the first in line {first_line}",
+        "rows that were too late to get rolling features, and are stored with nulls for them: {}, the first \
+         in line {first_line}",
         count(rows)
     ))
-    .hint("load older rows before newer ones, into a new map; files are sorted, by `__admitted_us` if they have it, and stdin and pipes are not. `--allow-late` accepts such rows")
+    .hint(
+        "load older rows before newer ones, into a new map; files are sorted, by `__admitted_us` if they \
+         have it, and stdin and pipes are not. `--allow-late` accepts such rows",
+    )
 }

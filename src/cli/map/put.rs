@@ -1,4 +1,4 @@
-//! `embergrid map put`
+//! `embergrid map put`: writes one row that is given as JSON or, with `--dry-run`, only scores it.
 
 use clap::Args;
 use embergrid_base::row::{Shallow, parse_json, read_json};
@@ -47,6 +47,7 @@ impl Put {
                     .hint("quote it for the shell: '{..}'"),
             )
         })?;
+
         let map = env.map(&self.map).await?;
         if self.row.is_none()
             && map.description().schema.as_ref().is_none_or(|schema| !schema.columns().is_empty())
@@ -54,12 +55,14 @@ impl Put {
             let error = Error::invalid(format!("the map `{}` needs a row after the key", self.map));
             return Err(Failure::Usage(error.hint("give it as JSON, quoted for the shell: '{..}'")));
         }
+
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = self.pack(&map, json, &value)?.into();
         if self.dry_run {
             let row = map.predict_raw(&key, row).await?;
             return row_text::print(env.output, &key, &row);
         }
+
         let put = map.put_raw(&key, row).await?;
         row_text::note_gaps(env.output, &put);
         let old = Some(Old::of_row(put.old.as_ref())?);
@@ -68,6 +71,7 @@ impl Put {
         Ok(env.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
+    /// Encodes the row in the map's binary format. `value` is `json`, parsed.
     fn pack(&self, map: &Map, json: &[u8], value: &Value) -> Result<Vec<u8>> {
         let description = map.description();
         let Some(schema) = &description.schema else {

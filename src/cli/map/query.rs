@@ -1,4 +1,5 @@
-//! `embergrid map query`
+//! `embergrid map query`: streams the rows that match an SQL condition, as a table for a terminal and as
+//! lines of JSON otherwise.
 
 use std::io::{self, IsTerminal};
 
@@ -27,7 +28,8 @@ const KEY: &str = "__key";
 /// does `--json`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  embergrid map query screening --where \"malignant > :risk\" --param risk=0.9 --limit 5"
+    after_help = "Example:\n  embergrid map query screening --where \"malignant > :risk\" --param risk=0.9 \
+                  --limit 5"
 )]
 pub(super) struct Query {
     /// The map's name.
@@ -66,14 +68,16 @@ impl Query {
             [] => None,
             names => Some(select(description.require_schema()?, key_name(&description), names)?),
         };
+
         let rows = map.query(predicate, self.limit).await?;
         if env.output.json() || !io::stdout().is_terminal() {
             return print_json(rows, selected.as_deref()).await;
         }
+
         let terminal_width =
             tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0);
         // Columns that the user has named are never hidden.
-        let max_width = terminal_width.filter(|_| selected.is_none()).unwrap_or(usize::MAX);
+        let max_width = if selected.is_some() { usize::MAX } else { terminal_width.unwrap_or(usize::MAX) };
         let schema = description.schema.as_deref();
         let fields = key_first(schema, selected.unwrap_or_else(|| default_fields(schema)));
         let heading = fields.iter().map(|field| field.heading(key_name(&description))).collect();
@@ -152,6 +156,7 @@ async fn print_table(output: Output, rows: Rows, fields: &[Field], mut table: Ro
     if table.is_empty() {
         return pushed.map(|()| output.note("0 rows"));
     }
+
     // The rows that were held back are printed even if the query has failed.
     print(&table.flush())?;
     pushed?;

@@ -1,4 +1,5 @@
-//! `embergrid map remove`
+//! `embergrid map remove`: removes one row by its key or, after a confirmation, all rows that match a
+//! condition.
 
 use clap::Args;
 use embergrid_client::{Map, Removal, Sql};
@@ -49,6 +50,7 @@ impl Remove {
         let goes_on = self.yes || ask(env, map, predicate.clone()).await?;
         let Removal { removed, skipped } =
             if goes_on { map.remove_where(predicate).await? } else { Removal::default() };
+
         let mut text = format!("removed {} rows of {}", count(removed), self.map);
         if skipped > 0 {
             text += &format!("; skipped {} that changed after they matched", count(skipped));
@@ -59,6 +61,7 @@ impl Remove {
     async fn remove_one(&self, env: &CommandEnv, map: &Map, key: &str) -> Result {
         let key = Key::parse(key, map.description().key_kind, self.affinity.as_deref())?;
         let embergrid_client::Removed { applied, old } = map.remove(&key).await?;
+
         let object = keyed(&key, Removed { removed: applied, old: Old::of_row(old.as_ref())? });
         let text = match &old {
             Some(old) => format!("removed {key}, version {}", old.version),
@@ -76,6 +79,7 @@ async fn ask(env: &CommandEnv, map: &Map, predicate: Sql) -> Result<bool> {
     while rows.next().await?.is_some() {
         matching += 1;
     }
+
     if matching > 0 {
         let loss = format!("this removes {} rows of the map {}", count(matching), map.name());
         confirm(env.output, false, &loss)?;

@@ -1,4 +1,9 @@
-//! Streams a file through a [`Loader`], for `map load` and `map update`.
+//! Streams a file to the cluster, for `map load`, `map update` and `map correct`.
+//!
+//! The client library's [`Loader`] batches and sends the rows. This module feeds it lines, and shows the
+//! progress and the lines that fail. A regular file is read twice, first to validate all of it, so that a bad
+//! line stops the command before anything is stored. Stdin and pipes can be read only once, and are sent as
+//! they arrive.
 
 use embergrid_base::load::{Fault, Load};
 use embergrid_client::{
@@ -74,10 +79,13 @@ impl Sending {
             let Some(warning) = warning.await else { return };
             progress.suspend(|| output.note(format_args!("warning: {warning}")));
         });
+
         let ended = self.send_lines().await;
         self.progress.finish_and_clear();
         let report = self.loader.report().await;
-        report.warnings.iter().for_each(|warning| self.output.note(format_args!("warning: {warning}")));
+        for warning in &report.warnings {
+            self.output.note(format_args!("warning: {warning}"));
+        }
         (report, ended)
     }
 
@@ -90,10 +98,12 @@ impl Sending {
             pushed = lines.into_iter().try_for_each(|line| self.push(line));
             self.send_pushed().await?;
         }
+
         self.loader.close();
         self.send_pushed().await.and(pushed)
     }
 
+    /// Queues a line in the loader. An invalid line is an error, unless the load skips such lines.
     fn push(&mut self, line: Parsed) -> Result<()> {
         let pushed = line.and_then(|Line { number, key, row, assigned, is_export }| {
             self.is_export |= is_export;
@@ -128,7 +138,9 @@ impl Sending {
     fn show(&mut self, LoadAnswer { position: line, key, result }: LoadAnswer) -> Result<()> {
         let (keys, what) = match result.map_err(|error| error.within(format_args!("line {line}"))) {
             Ok(RowOutcome::Applied(put)) => {
-                self.first_late_line = self.first_late_line.or(put.too_late.then_some(line));
+                if put.too_late && self.first_late_line.is_none() {
+                    self.first_late_line = Some(line);
+                }
                 return Ok(());
             }
             Ok(RowOutcome::Absent) => (&mut self.absent_keys, "absent: no row has"),
@@ -139,6 +151,7 @@ impl Sending {
             }
             Err(error) => return Err(error),
         };
+
         if keys.len() < LISTED_KEYS {
             keys.push(json!(key.payload()));
         }
@@ -179,10 +192,13 @@ async fn validate(
     let check = |order| OrderCheck::new(order, map.has_context && plan.has_live_events());
     let mut order = plan.order().cloned().map(check);
     let mut total = 0;
+
     while let Some(part) = lines.next().await? {
         for line in part {
             let admitted = line.and_then(|line| {
-                order.iter_mut().for_each(|order| order.push(&line));
+                if let Some(order) = &mut order {
+                    order.push(&line);
+                }
                 total += 1;
                 load.admit(&line.key, &line.row).map_err(|fault| fault.at_line(line.number))
             });
@@ -193,6 +209,7 @@ async fn validate(
             load.reject(fault).map_err(|error| error.within(input.file.display()))?;
         }
     }
+
     let lines = input.open(map, plan)?;
     Ok((if let Some(order) = order { order.sort(lines) } else { lines }, Some(total)))
 }

@@ -1,4 +1,4 @@
-//! `embergrid map size`
+//! `embergrid map size`: prints the number of rows in a map.
 
 use clap::Args;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! `embergrid map update`
+//! `embergrid map update`: sends a file of partial rows, such as labels that arrived later, and reports the
+//! keys that matched no row or several.
 
 use clap::Args;
 use embergrid_client::{LoadMode, LoadOptions};
@@ -42,6 +43,7 @@ impl Update {
         let map = env.map(&self.map).await?;
         let mut sending = Sending::open(&map, &self.input, options, env.output, &interrupt).await?;
         let (report, ended) = sending.run().await;
+
         let counts = [
             (report.acknowledged, "updated"),
             (report.absent, "absent"),

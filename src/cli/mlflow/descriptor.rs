@@ -1,4 +1,8 @@
-//! The file `MLmodel`: <https://mlflow.org/docs/latest/ml/model/#storage-format>.
+//! Parses `MLmodel`, the YAML file that describes an MLflow model directory.
+//!
+//! It lists the model's *flavors* (the libraries that can load it) and its *signature* (its input columns).
+//! Only flavors with a native model file are accepted, because the others need Python. The format is
+//! described at <https://mlflow.org/docs/latest/ml/model/#storage-format>.
 
 use embergrid_api::resource::model::Training;
 use embergrid_engine::Format;
@@ -32,15 +36,18 @@ impl Descriptor {
         if flavors.is_empty() {
             return Err(lacks("flavors"));
         }
+
         let known = FLAVORS.into_iter().find(|(name, ..)| flavors.contains(name));
         let (flavor, version, format) = known
             .ok_or_else(|| needs_python(&format!("a model with the flavors `{}`", flavors.join("`, `"))))?;
         let field = |key| yaml.text(&["flavors", flavor, key]);
         if let Some(class) = field("model_class")
-            .filter(|class| format == Format::Lightgbm && *class != "lightgbm.basic.Booster")
+            && format == Format::Lightgbm
+            && class != "lightgbm.basic.Booster"
         {
             return Err(needs_python(&format!("a `{class}`")));
         }
+
         Ok(Descriptor {
             file: field("data").ok_or_else(|| lacks(&format!("flavors.{flavor}.data")))?.to_owned(),
             format,
@@ -55,6 +62,8 @@ impl Descriptor {
     }
 }
 
+/// The column names in `signature.inputs`, which is JSON within a YAML string. Empty unless every input is a
+/// named column.
 fn columns(inputs: &str) -> Result<Vec<String>> {
     #[derive(Deserialize)]
     struct Input {
@@ -64,9 +73,11 @@ fn columns(inputs: &str) -> Result<Vec<String>> {
         #[serde(default)]
         name: serde_json::Value,
     }
+
     let inputs: Vec<Input> = serde_json::from_str(inputs)
         .map_err(|error| Error::invalid(format!("`signature.inputs` is invalid: {error}")))?;
-    let name = |input: &Input| input.name.as_str().filter(|_| input.kind != "tensor").map(str::to_owned);
+    let name =
+        |input: &Input| if input.kind == "tensor" { None } else { input.name.as_str().map(str::to_owned) };
     Ok(inputs.iter().map(name).collect::<Option<_>>().unwrap_or_default())
 }
 

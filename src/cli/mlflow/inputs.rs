@@ -1,4 +1,5 @@
-//! Assigns the columns of an MLflow signature to the inputs of its model.
+//! Assigns the columns of an MLflow signature (the input columns recorded at training) to the inputs of its
+//! model. The result is the `inputs` of the manifest with which the model is deployed.
 
 use embergrid_catalog::{InputFile, NullPolicy};
 use embergrid_engine::{Contents, Missing, Port};
@@ -8,8 +9,8 @@ use embergrid_types::{Error, Result};
 const HINT: &str =
     "log the model with the signature of its training data, or give its file to `embergrid init`";
 
-/// A sole input takes all columns in order; each of several takes the column of its name. Without columns,
-/// none is described.
+/// Describes the model's inputs. A sole input takes all columns in order; each of several takes the column of
+/// its name. The result is empty if the signature has no columns.
 pub(super) fn describe(model: &Contents, columns: &[String]) -> Result<Vec<InputFile>> {
     if columns.is_empty() {
         return Ok(Vec::new());
@@ -18,6 +19,7 @@ pub(super) fn describe(model: &Contents, columns: &[String]) -> Result<Vec<Input
         return Err(Error::invalid("the signature and the model file have the features in different orders")
             .hint(HINT));
     }
+
     let describe = |(at, port): (usize, &Port)| {
         let named = || find_feature(&port.name, columns.iter().map(String::as_str));
         let features =
@@ -36,6 +38,7 @@ fn input(port: &Port, features: &[String], missing: Option<Missing>) -> Result<I
         ))
         .hint(HINT));
     }
+
     Ok(InputFile {
         name: port.name.clone(),
         kind: element_kind(port)?,

@@ -1,4 +1,7 @@
-//! MLflow model directories, read as a model file with a manifest.
+//! Reads an MLflow model directory, so that `init` and the `model` commands can take one.
+//!
+//! Embergrid describes a model's file and inputs in a *manifest*. This module derives one from MLflow's own
+//! description, the file `MLmodel`.
 
 mod descriptor;
 mod inputs;
@@ -22,7 +25,7 @@ const MAX_DESCRIPTOR_BYTES: usize = 1 << 20;
 pub(super) struct MlflowModel {
     /// The model file, with its external data.
     pub(super) bytes: Vec<u8>,
-    /// Describes it as version 1 of `model`: the directory has neither name nor number.
+    /// The derived manifest. It says version 1 of `model`, because the directory has neither name nor number.
     pub(super) manifest: Manifest,
 }
 
@@ -33,6 +36,7 @@ impl MlflowModel {
         if !place.is_file() || path.join(MANIFEST).exists() {
             return Ok(None);
         }
+
         let dir = path.canonicalize().map_err(|error| unreadable(path, &error))?;
         let text = read_file(&place, MAX_DESCRIPTOR_BYTES)?;
         let model = Descriptor::parse(&String::from_utf8_lossy(&text))
@@ -45,6 +49,7 @@ impl MlflowModel {
         let in_file = |error: embergrid_engine::Error| Error::from(error).within(&file);
         let path = file_within(dir, &file).map_err(|error| unreadable(file.as_ref(), &error))?;
         let bytes = read_model(&path, &limits)?;
+
         let inputs = inputs::describe(&Contents::read(&bytes, format, &limits).map_err(in_file)?, &columns)?;
         training.source.get_or_insert_with(|| dir.display().to_string());
         let manifest = Manifest { inputs, training, ..Manifest::new("model", &file, kind_of(format)) };

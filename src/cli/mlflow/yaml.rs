@@ -1,5 +1,7 @@
-//! Lookups in a YAML document. They run on the parser's events: nothing recurses, and aliases are not
-//! expanded.
+//! Reads values from a YAML document by their path of keys, for MLflow's `MLmodel` file.
+//!
+//! The document stays a flat list of the parser's events, and a node is a slice of it. Nothing recurses and
+//! aliases are not expanded, so a hostile file can neither overflow the stack nor expand without bound.
 
 use embergrid_types::{Error, Result};
 use saphyr_parser::{Event, Parser, ScalarStyle};
@@ -53,7 +55,7 @@ fn entries(node: Node<'_>) -> impl Iterator<Item = (Node<'_>, Node<'_>)> {
     std::iter::from_fn(move || Some((take_node(&mut rest)?, take_node(&mut rest)?)))
 }
 
-/// Removes the first node; none at the end of its parent.
+/// Splits the first node, with all its children, off `events`. Returns `None` at the end of its parent.
 fn take_node<'a>(events: &mut Node<'a>) -> Option<Node<'a>> {
     let mut depth = 0_usize;
     for (at, event) in events.iter().enumerate() {

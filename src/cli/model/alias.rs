@@ -1,4 +1,4 @@
-//! `embergrid model alias`
+//! `embergrid model alias`: sets or moves an alias, the movable name by which maps follow a model's versions.
 
 use clap::Args;
 use serde_json::json;
@@ -25,10 +25,18 @@ impl Alias {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let applied =
             env.connect().await?.set_alias_with(&self.name, &self.alias, self.version, self.force).await?;
-        let object = json!({ "name": self.name, "alias": self.alias, "version": self.version, "changes": applied.changes });
+
+        let object = json!({
+            "name": self.name,
+            "alias": self.alias,
+            "version": self.version,
+            "changes": applied.changes,
+        });
         let text = format!("{}@{} is version {}", self.name, self.alias, self.version);
-        // The first one is the move itself.
-        applied.changes.iter().skip(1).for_each(|change| env.output.note(change));
+        // The first change is the move itself, which `text` already reports.
+        for change in applied.changes.iter().skip(1) {
+            env.output.note(change);
+        }
         Ok(env.output.answer(&object, text)?)
     }
 }

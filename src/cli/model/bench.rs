@@ -1,4 +1,5 @@
-//! `embergrid model bench`
+//! `embergrid model bench`: measures the latency and throughput of a model file in this process, without a
+//! cluster.
 
 use std::path::PathBuf;
 
@@ -30,7 +31,12 @@ pub(super) struct Bench {
     file: PathBuf,
     /// Batch sizes in rows, separated by commas [default: 1,8,64,1024; only 1 for a model that runs row by
     /// row].
-    #[arg(long, value_name = "ROWS,..", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(
+        long,
+        value_name = "ROWS,..",
+        value_delimiter = ',',
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
     batch: Vec<u32>,
     #[command(flatten)]
     backend: BackendFlag,
@@ -63,6 +69,7 @@ impl Bench {
             _ => &self.batch,
         };
         let cells: Vec<Cell> = batches.iter().map(cell).collect::<Result<_>>()?;
+
         let mut table = Table::new(["BATCH", "US A CALL", "ROWS/S"]);
         for cell in &cells {
             table.row([count(cell.batch), significant(cell.us_per_call), whole(cell.rows_per_s)]);

@@ -1,4 +1,7 @@
 //! `embergrid model show FILE`: the contents, cost and unsupported operators of a model file.
+//!
+//! The file is first only parsed, so that a model that the engine refuses can still be described. If it also
+//! loads, its cost per row is measured in this process.
 
 use std::path::Path;
 
@@ -57,6 +60,7 @@ pub(super) fn show(path: &Path, backend: BackendFlag, env: &CommandEnv) -> Resul
         costs: Vec::new(),
         refused: Vec::new(),
     };
+
     let options = backend.options(file.manifest.as_ref(), limits)?;
     match Model::load(&file.bytes, file.format, &options) {
         Ok(model) => {
@@ -147,11 +151,13 @@ impl Shown {
             ));
         }
         lines.extend(self.outputs.iter().map(|output| format!("output  {output}")));
+
         let mut table = Table::new(["OPERATOR", "TIMES"]);
         for (operator, times) in operators {
             table.row([operator.clone(), count(*times as u64)]);
         }
         lines.push(table.to_string());
+
         if let Some(execution) = &self.execution {
             lines.push(format!("executed as {}", steps.join(", ")));
             lines.push(format!("execution: {execution}"));
@@ -159,6 +165,7 @@ impl Shown {
             lines.push("this model is refused, because it cannot be computed exactly:".to_owned());
             lines.extend(self.refused.iter().map(|reason| format!("  {reason}")));
         }
+
         let cost = |cost: &Cost| {
             format!("{} us per row in batches of {}", significant(cost.us_per_row), count(cost.batch as u64))
         };

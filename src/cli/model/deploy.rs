@@ -1,4 +1,5 @@
-//! `embergrid model deploy`
+//! `embergrid model deploy`: reads a model version from disk, uploads it, and reports how it differs from the
+//! previous one.
 
 use std::path::PathBuf;
 
@@ -58,6 +59,7 @@ impl Deploy {
         if let Some(path) = &self.reference {
             package::add_reference(&mut deployment, path)?;
         }
+
         let deployed = env.connect().await?.deploy(deployment).await?;
         let object = json!({
             "name": deployed.name,
@@ -73,6 +75,7 @@ impl Deploy {
         let nodes = counted(deployed.nodes, "node");
         let text = format!("deployed {}@{}{alias} on {nodes}", deployed.name, deployed.version);
         env.output.answer(&object, text)?;
+
         if let Some(before) = deployed.inherited_from {
             env.output.note(format_args!(
                 "Settings that the file lacks (features, nulls, backend) are inherited from version {before}."
@@ -82,7 +85,9 @@ impl Deploy {
             let prefix = if change.starts_with("warning: ") { "" } else { "changed: " };
             env.output.note(format_args!("{prefix}{change}"));
         }
-        deployed.drift.iter().for_each(|drift| env.output.note(drift));
+        if let Some(drift) = &deployed.drift {
+            env.output.note(drift);
+        }
         Ok(())
     }
 }

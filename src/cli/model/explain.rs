@@ -1,4 +1,5 @@
-//! `embergrid model explain`
+//! `embergrid model explain`: sends a row, given as JSON, to a deployed model, and prints the explanation of
+//! its score.
 
 use clap::Args;
 use embergrid_base::row::parse_json;

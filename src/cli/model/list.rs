@@ -1,4 +1,4 @@
-//! `embergrid model list`
+//! `embergrid model list`: prints a table of the models that are deployed in the cluster.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
-//! A model on this machine, loaded to be run here.
+//! Loads a model from disk into this process, for the `model` commands that need no cluster.
+//!
+//! The path may be a model file, an MLflow directory, or a version directory: a model file with its
+//! *manifest*, which describes its inputs and preprocessing. The model is prepared as on a node, so that
+//! local results match the cluster's.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +35,8 @@ impl BackendFlag {
 
     /// The options for loading a model with this manifest. The flag overrides its backend.
     pub(super) fn options(self, manifest: Option<&Manifest>, limits: Limits) -> Result<Options> {
-        let named = manifest.and_then(|manifest| manifest.backend).filter(|_| self.backend.is_none());
+        let named =
+            if self.backend.is_some() { None } else { manifest.and_then(|manifest| manifest.backend) };
         options_for(named, &Options { backend: self.backend, limits, ..Options::default() })
     }
 }
@@ -40,7 +45,7 @@ impl BackendFlag {
 pub(super) struct ModelFile {
     pub(super) path: PathBuf,
     pub(super) format: Format,
-    /// As a node loads them: with the steps that the manifest adds.
+    /// The model as a node loads it, with the processing steps that the manifest adds.
     pub(super) bytes: Vec<u8>,
     /// The manifest, if there is one that describes this file.
     pub(super) manifest: Option<Manifest>,
@@ -62,6 +67,7 @@ impl ModelFile {
                 folder: path.to_owned(),
             });
         }
+
         let folder = if path.is_dir() { path } else { parent_of(path) };
         let (path, manifest) = if path.is_dir() {
             let manifest = manifest(folder)?;
@@ -73,12 +79,14 @@ impl ModelFile {
         } else {
             (path.to_owned(), manifest_of(path)?)
         };
+
         let limits = Limits::default();
         let mut bytes = read_model(&path, &limits)?;
         if let Some(manifest) = &manifest {
             let read = |file: &str| read_file(&folder.join(file), limits.bytes);
             bytes = rewrite(manifest, &bytes, read, &limits)?.unwrap_or(bytes);
         }
+
         let format = match &manifest {
             Some(manifest) => format_of(manifest.kind),
             None => Format::detect(&path, &bytes),
@@ -115,7 +123,8 @@ impl Local {
         self.manifest.as_ref().is_some_and(|manifest| manifest.features().next().is_some())
     }
 
-    /// The model that this file was loaded as. Its rows are isolated as they would be on a node.
+    /// Wraps the model that was loaded from `file`. As on a node, a model whose result for one row depends on
+    /// the others in its batch is set to run row by row.
     pub(super) fn of(file: ModelFile, model: Model) -> Self {
         let mut local = Local { model, manifest: file.manifest, folder: file.folder };
         let row = trial_rows(&local, 1, &Limits::default()).ok();

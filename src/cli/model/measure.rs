@@ -1,4 +1,4 @@
-//! Measurement of a model's running time.
+//! Measures the running time of a model in this process, for `model bench` and `model show`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use embergrid_types::{Error, Result};
 
 use crate::clock::now;
 
-/// Runs before the measurement.
+/// The time for which the model runs before the measurement begins.
 const WARM_UP: Duration = Duration::from_millis(100);
 /// The length of one measurement interval. The result for a batch size is the median over the intervals.
 const PART: Duration = Duration::from_millis(50);
@@ -17,6 +17,7 @@ const PARTS: usize = 11;
 pub(super) fn measure(model: &Model, rows: &[Tensor]) -> Result<f64> {
     let views: Vec<TensorView<'_>> = rows.iter().map(Tensor::view).collect();
     time(model, &views, WARM_UP)?;
+
     let mut parts = (0..PARTS).map(|_| time(model, &views, PART)).collect::<Result<Vec<f64>>>()?;
     parts.sort_by(f64::total_cmp);
     Ok((parts[PARTS / 2] * 1e3).round() / 1e3)

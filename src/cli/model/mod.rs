@@ -1,4 +1,7 @@
-//! `embergrid model`: trained models.
+//! `embergrid model`: dispatches the commands for trained models.
+//!
+//! Those that talk to a cluster are asynchronous. `verify`, `run`, `bench` and `show` with a file load the
+//! model into this process instead.
 
 use clap::{Args, Subcommand};
 use embergrid_api::resource::model::ModelSpec;
@@ -72,8 +75,8 @@ fn aliases(spec: &ModelSpec) -> Vec<String> {
     spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect()
 }
 
-/// The names of an output's elements. Of an embedding or of many classes, only the first ones and their
-/// number.
+/// Lists the names of an output's elements. A long list, as of an embedding, is cut to its first three names
+/// and its length.
 fn elements(names: &[String]) -> String {
     const MAX_LISTED: usize = 20;
     match names.len() {

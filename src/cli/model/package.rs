@@ -1,4 +1,8 @@
-//! A model version on disk, read for the upload.
+//! Collects the files of a model version into a [`Deployment`], which `model deploy` uploads.
+//!
+//! A version directory has a manifest, which names the model file, a tokenizer if it needs one, and the
+//! *golden samples*: inputs with expected outputs, which every node checks. A *bare* model is a file without
+//! a manifest.
 
 use std::{
     fs,
@@ -24,14 +28,19 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         return Ok(bare(name, read_model(path)?.into()));
     }
+
     let manifest_path = path.join(MANIFEST);
     if !manifest_path.exists() {
         let Some(model) = bare_model(path) else {
             return Err(Error::not_found(format!("{}: no {MANIFEST} and no model in it", path.display()))
-                .hint("name a version's directory, as in `models/breast-cancer/1`, or a model file; for a downloaded model, run `embergrid init DIR`"));
+                .hint(
+                    "name a version's directory, as in `models/breast-cancer/1`, or a model file; for a \
+                     downloaded model, run `embergrid init DIR`",
+                ));
         };
         return read(&model);
     }
+
     let text = read_text(&manifest_path)?;
     let manifest = Manifest::parse(&manifest_path.display().to_string(), &text)?;
     let mut files = vec![(manifest.file.clone(), read_model(&path.join(&manifest.file))?.into())];
@@ -91,6 +100,7 @@ fn read_samples(folder: &Path, dir: &str, files: &mut Vec<(String, Bytes)>) -> R
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
+
     names.sort();
     for name in names {
         files.push((format!("{dir}/{name}"), read_bytes(&path.join(&name))?));

@@ -1,4 +1,4 @@
-//! `embergrid model remove`
+//! `embergrid model remove`: removes a deployed model, or one of its versions, from the cluster.
 
 use clap::Args;
 use embergrid_types::Error;

@@ -1,4 +1,7 @@
-//! Rows for measuring a model: its golden samples, repeated.
+//! Builds input batches of any size, for measuring a model in `model bench` and `model show`.
+//!
+//! It repeats the rows of the model's first *golden sample* (test inputs stored beside the model file).
+//! Without one it makes up *trial rows*, such as zeros.
 
 use embergrid_engine::{
     Dim, Limits, Model, Tensor,
@@ -25,6 +28,7 @@ pub(super) fn trial_rows(local: &Local, rows: usize, limits: &Limits) -> Result<
     if let Some(tensors) = declared.collect() {
         return Ok(tensors);
     }
+
     let signature = Signature::of(&local.model, local.manifest.as_ref())?;
     Ok(scoring::trial_rows(&local.model, &signature.inputs, rows))
 }
@@ -45,6 +49,7 @@ fn repeat(tensor: &Tensor, rows: usize) -> Result<Tensor> {
             Error::invalid("the golden sample has no rows").hint("a batch is a tensor's first dimension")
         );
     }
+
     let data = tensor.data.cycled(rows * width);
     let mut shape = tensor.shape.clone();
     shape[0] = rows;

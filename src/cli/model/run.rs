@@ -1,4 +1,5 @@
-//! `embergrid model run`
+//! `embergrid model run`: runs a model in this process on the rows of a file, and prints one line of outputs
+//! per row.
 
 use std::path::PathBuf;
 
@@ -19,9 +20,8 @@ use crate::{command_env::CommandEnv, failure::Result, rows::DialectArgs};
 /// Columns are matched with the manifest's features by name. Without a manifest, inputs that are named
 /// scalars are matched by name, and one matrix takes the columns in their order.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  embergrid model run models/breast-cancer/1 --input models/breast-cancer/data.csv"
-)]
+#[command(after_help = "Example:\n  embergrid model run models/breast-cancer/1 \
+                  --input models/breast-cancer/data.csv")]
 pub(super) struct Run {
     /// A model file or version directory.
     file: PathBuf,
@@ -37,6 +37,7 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn run(self, env: &CommandEnv) -> Result {
         let local = Local::load(&self.file, self.backend)?;
+
         let mut row = 0_u64;
         for batch in input::read(&self.input, &local, &self.dialect.dialect(), &[])? {
             let Batch { rows, inputs, .. } = batch?;
@@ -45,6 +46,7 @@ impl Run {
                 1 => Error::from(error).within(format_args!("row {row}")),
                 _ => error.into(),
             })?;
+
             for at in 0..rows {
                 let values = local.model.outputs().iter().zip(&outputs);
                 let values: Map<String, Value> =

@@ -1,4 +1,5 @@
-//! `embergrid model show`
+//! `embergrid model show`: describes the versions of a deployed model. If the argument is a path, the parent
+//! module calls `contents::show` instead.
 
 use std::path::Path;
 
@@ -48,6 +49,7 @@ impl Show {
                 error.hint("to change the backend, deploy a version whose manifest names it"),
             ));
         }
+
         let reference = self.model.contains('@').then(|| self.model.parse::<ModelReference>()).transpose()?;
         let name = reference.as_ref().map_or(&self.model, |reference| &reference.name);
         let mut model = env.connect().await?.model(name).await?;
@@ -88,6 +90,7 @@ fn text(model: &Typed<ModelSpec>) -> String {
         }
         lines.extend(version.processing.iter().map(|settings| format!("  processing: {settings}")));
         lines.extend(version.training.texts().map(|(key, text)| format!("  {key}: {text}")));
+
         for input in &version.inputs {
             let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
             lines.push(format!(
@@ -97,6 +100,7 @@ fn text(model: &Typed<ModelSpec>) -> String {
                 input.features.join(", ")
             ));
         }
+
         for output in &version.outputs {
             let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
             let standard = output

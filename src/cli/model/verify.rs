@@ -1,4 +1,7 @@
-//! `embergrid model verify`
+//! `embergrid model verify`: checks in this process that the engine reproduces a model's expected outputs.
+//!
+//! They come from ONNX test data in the given directories or, with `--expect`, from columns of a file of
+//! rows.
 
 use std::path::{Path, PathBuf};
 
@@ -69,9 +72,11 @@ impl Verify {
             env.output.answer(&compared, format_args!("backend: {backend}\n{}", report.text()))?;
             return Ok(report.check()?);
         }
+
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(Tolerance::default().rtol), atol: self.atol };
-        // Without its device, the backend of the flag would fail every model for the same reason.
+        // Fail once if `--backend` lacks its device, such as a GPU, rather than once for every model.
         self.backend.options(None, Limits::attended())?;
+
         let read = |file: &Path| self.backend.read_at(file, Limits::attended());
         let report = verify_dirs_with(&self.dirs, tolerance, &read)?;
         env.output.answer(&report, text(&report))?;
@@ -82,10 +87,12 @@ impl Verify {
         let [model] = &self.dirs[..] else {
             return Err(Failure::Usage(Error::invalid("`--expect` compares one model at a time")));
         };
+
         let local = Local::load(model, self.backend)?;
         let signature = Signature::of(&local.model, local.manifest.as_ref())?;
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(expect::TOLERANCE.rtol), atol: self.atol };
         let mut comparison = Comparison::new(&self.expect, &signature.outputs, tolerance);
+
         for batch in input::read(rows, &local, &self.dialect.dialect(), &self.expect)? {
             let batch = batch?;
             let views: Vec<_> = batch.inputs.iter().map(Tensor::view).collect();

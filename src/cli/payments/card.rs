@@ -1,4 +1,8 @@
-//! A card and its owner's habits: home, waking hours, preferred shops and spending.
+//! A card in the payment simulator, and its owner's habits: home, waking hours, preferred shops and spending.
+//!
+//! The habits are drawn once per card, and then shape the time, merchant and amount of each legitimate
+//! payment. Countries and categories are indexes into [`COUNTRIES`] and [`CATEGORIES`], and times are
+//! milliseconds since the Unix epoch.
 
 use super::{
     DAY_MS, HOUR_MS,
@@ -19,6 +23,7 @@ pub(super) struct Card {
     rises: i64,
     /// The owner's weight for each category.
     taste: [f64; CATEGORIES.len()],
+    /// Two merchants near home for each category, in the order of the categories.
     favourites: Vec<Merchant>,
     trip: Option<Trip>,
     pub(super) issued: i64,
@@ -36,6 +41,7 @@ struct Trip {
 pub(super) struct Purchase {
     pub(super) merchant: Merchant,
     pub(super) cents: i64,
+    /// Whether the card is physically present; false for an online payment.
     pub(super) present: bool,
     /// The location of the card, or of the device for an online payment.
     pub(super) place: Place,
@@ -86,12 +92,15 @@ impl Card {
         if awake < 16 || draw.chance(0.05) {
             return then;
         }
+
+        // The owner is asleep 16 hours after rising: postpone the payment to the next morning.
         then + (24 - awake) * HOUR_MS + (draw.between(0.0, 4.0) * HOUR_MS as f64) as i64
     }
 
     pub(super) fn purchase(&mut self, now: i64, mood: Mood, world: &World, draw: &mut Draw) -> Purchase {
         self.travel(now, draw);
         let category = self.category(mood, draw);
+
         let (country, around) = self.trip.map_or((self.country, self.home), |trip| (trip.country, trip.stay));
         let present = !draw.chance(CATEGORIES[category].online);
         let merchant = if !present && draw.chance(0.25) {
@@ -101,6 +110,7 @@ impl Card {
         } else {
             world.close(around, country, category, draw)
         };
+
         let factor = match mood {
             Mood::Usual if draw.chance(0.015) => draw.between(3.0, 12.0),
             Mood::Usual => 1.0,
@@ -128,6 +138,7 @@ impl Card {
     }
 
     fn category(&self, mood: Mood, draw: &mut Draw) -> usize {
+        // These are merchant category codes (ISO 18245), which `kind` turns into indexes.
         const SHOPS: [usize; 5] = [kind(5311), kind(5651), kind(5732), kind(5942), kind(5944)];
         const TRIFLES: [usize; 3] = [kind(4111), kind(5814), kind(5816)];
         match mood {
@@ -137,6 +148,7 @@ impl Card {
         }
     }
 
+    /// Ends a trip that is over, or occasionally starts one.
     fn travel(&mut self, now: i64, draw: &mut Draw) {
         match self.trip {
             Some(trip) if now > trip.until => self.trip = None,

@@ -1,4 +1,4 @@
-//! A payment as a row of a map, and as a line of CSV.
+//! Converts a simulated payment to a row of the demo's map, or to a line of CSV for loading and training.
 
 use std::io::{self, Write};
 
@@ -90,6 +90,7 @@ fn write_line<'a>(
         let names: Vec<&str> = cells.clone().map(|(name, _)| name).collect();
         writeln!(out, "id,{},is_fraud", names.join(","))?;
     }
+
     write!(out, "{}", payment.id)?;
     for (_, value) in cells {
         match value {

@@ -1,5 +1,5 @@
-//! Random sampling. It uses only `+ - * /` and square roots, so that a seed gives the same payments on every
-//! machine.
+//! Random sampling for the payment simulator. It uses only `+ - * /` and square roots, which IEEE 754 defines
+//! exactly, so that a seed gives the same payments on every machine.
 
 use rand_chacha::{
     ChaCha8Rng,

@@ -1,4 +1,8 @@
-//! Fraud schemes. Some fraudulent payments deliberately resemble the owner's.
+//! The fraud schemes of the payment simulator.
+//!
+//! An [`Attack`] is a short series of payments by a thief with one card. The simulator alternates between
+//! [`Attack::purchase`] and [`Attack::next`] until it is over. Some fraudulent payments deliberately resemble
+//! the owner's.
 
 use super::{
     card::{Card, Purchase},
@@ -12,6 +16,7 @@ const MINUTE_MS: f64 = 60_000.0;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attack {
     scheme: Scheme,
+    /// The number of payments that the thief has yet to make.
     left: u32,
     /// The location of the thief, or of the thief's device.
     place: Place,
@@ -35,6 +40,7 @@ enum Scheme {
 const SCHEMES: [Scheme; 4] = [Scheme::Stolen, Scheme::Testing, Scheme::Takeover, Scheme::Clone];
 
 impl Attack {
+    /// Starts an attack on `card`, with a random scheme.
     pub(super) fn on(card: &Card, now: i64, draw: &mut Draw) -> Attack {
         let scheme = draw.one_of(&SCHEMES);
         let (min, max) = match scheme {
@@ -43,6 +49,7 @@ impl Attack {
             Scheme::Takeover => (2, 7),
             Scheme::Clone => (2, 6),
         };
+
         let abroad = match scheme {
             Scheme::Stolen => false,
             Scheme::Testing | Scheme::Takeover => draw.chance(0.5),
@@ -71,12 +78,16 @@ impl Attack {
         (self.left > 0).then_some(now + (minutes * MINUTE_MS) as i64)
     }
 
+    /// Draws the thief's next purchase, and counts it as made.
     pub(super) fn purchase(&mut self, card: &Card, world: &World, draw: &mut Draw) -> Purchase {
+        // These are merchant category codes (ISO 18245), which `kind` turns into indexes.
         const GOODS: [usize; 6] = [kind(5311), kind(5411), kind(5541), kind(5651), kind(5732), kind(5944)];
         const ONLINE: [usize; 5] = [kind(4829), kind(5732), kind(5816), kind(6051), kind(4511)];
         const TRIFLES: [usize; 3] = [kind(5816), kind(5968), kind(5942)];
+
         let testing = self.scheme == Scheme::Testing && self.left > 2;
         self.left -= 1;
+        // `factor` scales the owner's usual amount, and `present` is false for an online payment.
         let (category, factor, present) = match self.scheme {
             Scheme::Stolen => (draw.one_of(&GOODS), draw.between(0.8, 3.5), draw.chance(0.85)),
             Scheme::Testing if testing => (draw.one_of(&TRIFLES), draw.between(0.02, 0.15), false),
@@ -84,6 +95,7 @@ impl Attack {
             Scheme::Takeover => (draw.one_of(&ONLINE), draw.between(0.8, 4.0), false),
             Scheme::Clone => (draw.one_of(&GOODS), draw.between(0.8, 3.0), true),
         };
+
         let hub = if present || draw.chance(0.4) { self.country } else { draw.below(COUNTRIES.len()) };
         let merchant = world.close(self.place, hub, category, draw);
         Purchase {

@@ -1,5 +1,8 @@
-//! The inputs of the payments model: the SQL expressions of `cluster/payments.binding.toml`, computed without
-//! the grid.
+//! Computes the inputs of the demo's fraud model from a simulated payment, without the grid.
+//!
+//! In a cluster, the SQL expressions of `cluster/payments.binding.toml` derive them from the payment and its
+//! rolling features (aggregates over the card's earlier payments). This file mirrors those expressions, so
+//! the two must change together.
 
 use std::collections::HashMap;
 
@@ -25,11 +28,13 @@ impl Payment {
         let column = |name| (name, feature(name));
         let differs =
             |value: Scalar<'_>, name| Bool(value != Null && ![Null, value].contains(&feature(name)));
+
         let moved = self.distance([number("last_x"), number("last_y")]);
         let pause_ms = self.time as f64 - number("last_time");
         let amount = self.amount;
         let mean = number("mean_14d");
         let max = coalesce(number("max_7d"), 0.0);
+
         [
             ("amount", F64(amount)),
             ("hour", I32(self.hour)),

@@ -85,6 +85,7 @@ impl Ledger {
             let edge_ms = payment.time - window_ms;
             let step_ms = window_ms / EDGE_STEPS;
             let exact = self.up_to(edge_ms);
+            // The other indexes at which the grid's window may start, once it is no longer exact.
             let coarse = match edge {
                 _ if self.0.len() - exact <= EXACT_EVENTS => 0..0,
                 Edge::Exact => 0..0,
@@ -142,7 +143,10 @@ fn mean(past: &[Payment]) -> Option<f64> {
 }
 
 fn stddev(past: &[Payment]) -> Option<f64> {
-    let mean = mean(past).filter(|_| past.len() > 1)?;
+    if past.len() < 2 {
+        return None;
+    }
+    let mean = mean(past)?;
     let squares: f64 = amounts(past).map(|amount| (amount - mean) * (amount - mean)).sum();
     Some((squares / (past.len() - 1) as f64).sqrt())
 }
@@ -154,6 +158,7 @@ fn distinct<T: Ord>(past: &[Payment], of: impl Fn(&Payment) -> Option<T>) -> Sca
     count(values.iter())
 }
 
+/// Whether no past payment has the value of the current one; null if the current one has none.
 fn unseen<T: Eq>(past: &[Payment], now: &Payment, of: impl Fn(&Payment) -> Option<T>) -> Scalar<'static> {
     match of(now) {
         None => Scalar::Null,

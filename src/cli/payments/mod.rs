@@ -3,6 +3,9 @@
 //! Owners have habits (country, hours, shops, amounts); they also travel, go on shopping sprees and make
 //! series of small purchases. Thieves use four fraud schemes. The same seed gives the same payments on every
 //! machine. The data is synthetic, so a model trained on it applies only to this simulation.
+//!
+//! It is a discrete-event simulation: a heap holds the scheduled payments, and each step makes the earliest
+//! one and schedules those that follow from it.
 
 mod card;
 mod chargebacks;
@@ -95,7 +98,10 @@ pub struct Simulator {
     cards: Vec<Card>,
     attack_chance: f64,
     events: BinaryHeap<Reverse<Event>>,
+    /// The number of events scheduled so far, which breaks ties between equal times.
     scheduled: u64,
+    /// The id of the last payment. It starts below zero, so that the first payment after the warm-up has
+    /// id 1.
     made: i64,
 }
 
@@ -167,6 +173,7 @@ impl Simulator {
             scheduled: 0,
             made: -(warm_up as i64),
         };
+
         for card in 0..count {
             let time = START + (simulator.draw.unit() * DAY_MS as f64) as i64;
             simulator.schedule(time, card, Act::Owner);
@@ -207,6 +214,7 @@ impl Simulator {
     fn owner_pays(&mut self, time: i64, card: usize) -> Purchase {
         let next = self.cards[card].next(time, &mut self.draw);
         self.schedule(next, card, Act::Owner);
+
         if self.draw.chance(0.02) {
             let mood = self.draw.one_of(&[Mood::Spree, Mood::Small]);
             let times = 2 + self.draw.below(6) as u32;
@@ -217,9 +225,11 @@ impl Simulator {
             let start = time + (self.draw.between(0.05, 40.0) * 3_600_000.0) as i64;
             self.schedule(start, card, Act::Thief(attack));
         }
+
         self.cards[card].purchase(time, Mood::Usual, &self.world, &mut self.draw)
     }
 
+    /// Turns a purchase with the card at index `number` into the next payment.
     fn pay(&mut self, time: i64, number: usize, purchase: Purchase) -> Payment {
         self.made += 1;
         let card = &self.cards[number];

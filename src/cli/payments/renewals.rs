@@ -1,8 +1,8 @@
-//! Payments whose distribution does not change with time.
+//! Simulated card payments whose distribution does not change with time.
 //!
-//! In the plain simulation every card grows older and its windows fill for 90 days, which is real drift. Here
-//! each card is replaced after [`LIFETIME_DAYS`], and the cards take turns, so after that time there are
-//! always as many new cards as old ones.
+//! In the plain simulation every card grows older and its rolling features accumulate history for 90 days,
+//! which is real drift. Here each card is replaced after [`LIFETIME_DAYS`], at staggered times, so after that
+//! period there are always as many new cards as old ones.
 
 use super::{DAY_MS, Payment, Population, START, Simulator};
 

@@ -1,4 +1,7 @@
-//! The simulated world: countries on a flat map, merchant categories and merchants.
+//! The fixed world of the payment simulator: countries on a flat map, merchant categories and merchants.
+//!
+//! Other modules refer to a country or a category by its index in [`COUNTRIES`] or [`CATEGORIES`]. A `share`
+//! is a relative weight for random draws.
 
 use super::draw::Draw;
 
@@ -36,6 +39,7 @@ pub(super) struct Country {
 }
 
 impl Country {
+    /// Projects the centre onto the flat map, with a fixed number of kilometres per degree.
     pub(super) fn centre(&self) -> Place {
         Place { x: self.longitude * 85.0, y: self.latitude * 111.0 }
     }

@@ -1,4 +1,5 @@
-//! `embergrid processor alias`
+//! `embergrid processor alias`: points a movable name, such as `live`, at one version of an entry processor
+//! (a WebAssembly module that runs on rows).
 
 use clap::Args;
 use embergrid_api::resource::processor::ProcessorSpec;
@@ -21,10 +22,9 @@ pub(super) struct Alias {
 impl Alias {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Alias { name, alias, version } = self;
-        env.connect()
-            .await?
-            .apply_spec(&name, &ProcessorSpec { aliases: [(alias.clone(), version)].into() })
-            .await?;
+        let spec = ProcessorSpec { aliases: [(alias.clone(), version)].into() };
+        env.connect().await?.apply_spec(&name, &spec).await?;
+
         let object = json!({ "name": name, "alias": alias, "version": version });
         Ok(env.output.answer(&object, format_args!("{name}@{alias} is version {version}"))?)
     }

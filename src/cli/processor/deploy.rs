@@ -1,4 +1,5 @@
-//! `embergrid processor deploy`
+//! `embergrid processor deploy`: uploads a WebAssembly module as an entry processor, which runs on a row
+//! where it is stored.
 
 use std::{fs::File, io::Read, path::PathBuf};
 
@@ -29,11 +30,14 @@ pub(super) struct Deploy {
 impl Deploy {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Deploy { name, file, alias } = self;
+
+        // One byte beyond the limit is enough for an oversized module to be refused.
         let mut module = Vec::new();
         File::open(&file)
             .and_then(|opened| opened.take(MAX_MODULE_BYTES as u64 + 1).read_to_end(&mut module))
             .map_err(|error| unreadable(&file, &error))?;
         let deployed = env.connect().await?.deploy_processor(&name, module.into(), alias.as_deref()).await?;
+
         let version = deployed.version;
         let created = deployed.created;
         let text = match created {

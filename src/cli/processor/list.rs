@@ -1,4 +1,5 @@
-//! `embergrid processor list`
+//! `embergrid processor list`: prints one line for each version of each entry processor (a WebAssembly module
+//! that runs on rows).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ impl List {
                 table.row([
                     processor.name.clone(),
                     module.version.to_string(),
-                    Vec::from_iter(aliases.map(|(alias, _)| alias.as_str())).join(", "),
+                    aliases.map(|(alias, _)| alias.as_str()).collect::<Vec<_>>().join(", "),
                     count(module.bytes),
                     format!("{:.12}", module.digest),
                 ]);

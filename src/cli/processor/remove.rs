@@ -1,4 +1,5 @@
-//! `embergrid processor remove`
+//! `embergrid processor remove`: removes an entry processor (a WebAssembly module that runs on rows), or one
+//! of its versions.
 
 use clap::Args;
 use serde_json::json;

@@ -1,4 +1,8 @@
 //! The option `--lookup`, which gives a statement the columns of a row as parameters.
+//!
+//! For example, `--lookup user=users:17` reads the key 17 of the map `users`, and its column `age` becomes
+//! the parameter `:user_age`. `--affinity` gives the part of that key that selects its partition, if it has
+//! one.
 
 use clap::Args;
 use embergrid_client::{Client, Statement};

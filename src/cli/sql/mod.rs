@@ -1,4 +1,5 @@
-//! `embergrid sql`
+//! `embergrid sql`: runs a SELECT from the command line, from a script or at a prompt, and streams its rows
+//! as a table or as JSON lines.
 
 mod lookups;
 mod prompt;
@@ -31,7 +32,8 @@ use crate::{
 /// Otherwise the first error ends the command.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  embergrid sql \"SELECT diagnosis, count(*), avg(malignant) FROM screening GROUP BY diagnosis\""
+    after_help = "Example:\n  embergrid sql \"SELECT diagnosis, count(*), avg(malignant) FROM screening \
+                  GROUP BY diagnosis\""
 )]
 pub(super) struct Sql {
     /// A SELECT. With EXPLAIN before it, its steps are printed instead.
@@ -45,9 +47,10 @@ pub(super) struct Sql {
 impl Sql {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Sql { statement, params, lookups } = self;
-        // Usage errors come before the prompt.
+        // Check the options now, so that a usage error is reported before the prompt opens.
         params.parameters()?;
         lookups.check()?;
+
         let runner = Runner { client: env.connect().await?, output: env.output, params, lookups };
         match statement {
             Some(statement) => runner.execute(&statement).await,
@@ -80,11 +83,13 @@ async fn print_rows(rows: SqlRows, output: Output) -> Result {
     if output.json() || !io::stdout().is_terminal() {
         return print_json(rows).await;
     }
+
     let mut table =
         RowTable::new(rows.columns().iter().map(|column| Cell::label(&column.name)).collect(), usize::MAX);
     let pushed = push_rows(rows, &mut table).await;
     // The rows that were held back are printed even if the query has failed.
     print(&table.flush())?;
+
     match pushed? {
         1 => output.note("1 row"),
         count => output.note(format_args!("{} rows", figures::count(count))),
@@ -104,7 +109,7 @@ async fn print_json(mut rows: SqlRows) -> Result {
     Ok(())
 }
 
-/// Returns the number of rows.
+/// Prints the rows through `table` as they arrive, and returns their number.
 async fn push_rows(mut rows: SqlRows, table: &mut RowTable) -> Result<u64> {
     // Texts are not truncated: they may be keys.
     let cell = |value: &Scalar<'_>| value.as_str().map_or_else(|| Cell::value(*value), Cell::label);

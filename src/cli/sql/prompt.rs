@@ -1,4 +1,5 @@
-//! Statements from stdin: typed at a prompt, or from a script.
+//! Reads the statements of `embergrid sql` from stdin: typed at a prompt, or from a script. A statement may
+//! span lines, and ends with a line that ends with `;`.
 
 use std::{env, fmt::Display, io, mem, path::Path};
 
@@ -10,7 +11,7 @@ use tokio::signal::ctrl_c;
 use super::Runner;
 use crate::failure::{Failure, Result};
 
-/// In the user's home directory.
+/// The file with the prompt's history, in the user's home directory.
 const HISTORY_FILE: &str = ".embergrid_history";
 
 /// The lines of a statement that has not ended yet.
@@ -47,18 +48,30 @@ pub(super) async fn interact(runner: &Runner) -> Result {
     // The prompt goes to the terminal even if the rows go to a file.
     let config = Config::builder().behavior(Behavior::PreferTerm).build();
     let mut editor = DefaultEditor::with_config(config).map_err(unreadable)?;
+
     let mut history = env::home_dir().map(|home| home.join(HISTORY_FILE));
     // The history is a convenience: after a warning the prompt goes on without the file.
     let warn = |file: &Path, error| {
         output.note(format_args!("the history is not kept in {}: {error}", file.display()))
     };
-    history.take_if(|file| {
-        file.exists() && editor.load_history(file).map_err(|error| warn(file, error)).is_err()
-    });
+    if let Some(file) = &history
+        && file.exists()
+        && let Err(error) = editor.load_history(file)
+    {
+        warn(file, error);
+        history = None;
+    }
+
     output.note("End a statement with `;`. Ctrl-C cancels; `exit` or Ctrl-D leaves.");
     while let Some(statement) = read_statement(&mut editor)? {
         editor.add_history_entry(statement.trim()).map_err(unreadable)?;
-        history.take_if(|file| editor.append_history(file).map_err(|error| warn(file, error)).is_err());
+        if let Some(file) = &history
+            && let Err(error) = editor.append_history(file)
+        {
+            warn(file, error);
+            history = None;
+        }
+
         tokio::select! {
             outcome = runner.execute(&statement) => match outcome {
                 Err(Failure::Refused(error)) => output.error(&error),
@@ -70,7 +83,8 @@ pub(super) async fn interact(runner: &Runner) -> Result {
     Ok(())
 }
 
-/// `None` at the end of the input.
+/// Reads lines until a statement is complete. Returns `None` if the user leaves. Ctrl-C discards the lines so
+/// far.
 fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
     let mut pending = Pending::default();
     loop {
@@ -85,7 +99,7 @@ fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
     }
 }
 
-/// The words that leave the prompts of other databases.
+/// Whether the line is one of the words that leave the prompts of other databases.
 fn is_exit(line: &str) -> bool {
     ["exit", "quit", "\\q"].iter().any(|word| line.trim().trim_end_matches(';').eq_ignore_ascii_case(word))
 }

@@ -1,4 +1,4 @@
-//! `embergrid user add`
+//! `embergrid user add`: creates a user with some grants (permissions), and prints its access token.
 
 use clap::Args;
 

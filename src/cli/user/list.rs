@@ -1,4 +1,5 @@
-//! `embergrid user list`
+//! `embergrid user list`: prints each user with its grants (permissions), and the time until which its token
+//! from before a rotation stays valid.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `embergrid user recover`
+//! `embergrid user recover`: replaces a lost administrator's token. The request goes through a node's data
+//! directory instead of the network, so write access to that directory is the proof of authority.
 
 use std::path::PathBuf;
 

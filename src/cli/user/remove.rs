@@ -1,4 +1,4 @@
-//! `embergrid user remove`
+//! `embergrid user remove`: removes a user, and lists the jobs and connectors that it leaves behind.
 
 use clap::Args;
 use serde_json::json;

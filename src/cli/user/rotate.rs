@@ -1,4 +1,4 @@
-//! `embergrid user rotate`
+//! `embergrid user rotate`: replaces a user's access token, with a period in which both tokens are valid.
 
 use std::time::Duration;
 

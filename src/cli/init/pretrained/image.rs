@@ -1,5 +1,8 @@
-//! The configuration of a classifier of images: timm's `pretrained_cfg`, or the `preprocessor_config.json` of
-//! transformers.
+//! Translates the preprocessing of a downloaded image classifier into the `[image]` section of a manifest.
+//!
+//! An image must be resized, cropped and normalised as in training. The Python library timm stores these
+//! settings as `pretrained_cfg` in `config.json`, and transformers in `preprocessor_config.json`. Settings
+//! that the manifest cannot express are refused.
 
 use std::path::Path;
 
@@ -21,7 +24,8 @@ pub(super) fn is_configured(dir: &Path) -> bool {
         || json(dir, "config.json").is_ok_and(|config| config["pretrained_cfg"].is_object())
 }
 
-/// `config` is the directory's `config.json`, and `outputs` are those of the graph.
+/// Derives the manifest's `[image]` section and its output. `config` is the directory's `config.json`, and
+/// `outputs` are the names of the graph's outputs.
 pub(super) fn describe(dir: &Path, config: &Value, outputs: &[String]) -> Result<(ImageFile, OutputFile)> {
     let logits = logits(config, outputs);
     let (image, logits) = match (&config["pretrained_cfg"], json(dir, "preprocessor_config.json")?) {
@@ -36,7 +40,7 @@ pub(super) fn describe(dir: &Path, config: &Value, outputs: &[String]) -> Result
         }
         (timm, _) => (
             of_timm(timm).ok_or_else(|| unsupported("the `pretrained_cfg` of its config.json"))?,
-            logits.or(outputs.first()).filter(|_| config["num_classes"] != 0),
+            if config["num_classes"] == 0 { None } else { logits.or(outputs.first()) },
         ),
     };
     Ok((image, classifier(logits.ok_or_else(|| unsupported("a model of images without logits"))?, config)))
@@ -68,6 +72,7 @@ fn of_transformers(config: &Value) -> Option<ImageFile> {
     if !is_rescaled || config["do_rescale"] == false || config["do_resize"] == false {
         return None;
     }
+
     let class = config["image_processor_type"].as_str().or(config["feature_extractor_type"].as_str())?;
     let family = class
         .trim_end_matches("Fast")
@@ -91,6 +96,7 @@ fn of_transformers(config: &Value) -> Option<ImageFile> {
         },
         _ => return None,
     };
+
     let (mean, std) = match config["do_normalize"].as_bool() {
         Some(false) => ([0.0; 3], [1.0; 3]),
         _ => (channels(&config["image_mean"])?, channels(&config["image_std"])?),
@@ -101,6 +107,7 @@ fn of_transformers(config: &Value) -> Option<ImageFile> {
         3 => Interpolation::Bicubic,
         _ => return None,
     };
+
     Some(ImageFile {
         feature: String::new(),
         size,
@@ -112,7 +119,8 @@ fn of_transformers(config: &Value) -> Option<ImageFile> {
     })
 }
 
-/// A size of transformers. `bare` gives the meaning of a plain number.
+/// Parses a size in a configuration of transformers. `bare` interprets a plain number, which is a square for
+/// some processors and the shorter side for others.
 fn extent(size: &Value, bare: fn(usize) -> Extent) -> Option<Extent> {
     match size.as_object().map(|keys| keys.values().filter(|value| !value.is_null()).count()) {
         None => number(size).map(bare),

@@ -1,5 +1,8 @@
-//! Reads a model directory as Hugging Face's libraries save it, and derives the manifest's `[text]` or
-//! `[image]` and its output. A configuration that the manifest cannot express is refused.
+//! Lets `embergrid init` take a model of texts or images, in a directory as Hugging Face's libraries save it.
+//!
+//! The ONNX graph of such a model lacks the steps around it, such as tokenizing, resizing or pooling, which
+//! JSON files describe. This module translates those files into the `[text]` or `[image]` section and the
+//! output of the model's manifest. A configuration that the manifest cannot express is refused.
 
 mod image;
 mod text;
@@ -25,7 +28,8 @@ use crate::{command_env::read_text, output_file::parent_of};
 /// The tokenizer's file, here and in the version's directory.
 pub(super) const TOKENIZER: &str = "tokenizer.json";
 /// The warning for [`Pretrained::is_guessed`].
-pub(super) const GUESS: &str = "the directory has no modules.json, so check `pooling`, `normalize` and `max_tokens` against the model's card.";
+pub(super) const GUESS: &str = "the directory has no modules.json, so check `pooling`, `normalize` and \
+                                `max_tokens` against the model's card.";
 const MODEL_FILES: [&str; 2] = ["model.onnx", "onnx/model.onnx"];
 
 /// The options of `init` that override the configuration.
@@ -42,7 +46,8 @@ pub(super) struct Pretrained {
     sections: Sections,
     /// `None` for a model of images.
     pub(super) tokenizer: Option<Vec<u8>>,
-    /// Whether it gives an embedding, and the directory does not say how.
+    /// Whether the model gives an embedding, but has no `modules.json` that says how to pool and normalise
+    /// it.
     pub(super) is_guessed: bool,
 }
 
@@ -57,8 +62,10 @@ struct Sections {
 /// The ONNX file of a directory.
 pub(super) fn model_file(dir: &Path) -> Result<PathBuf> {
     MODEL_FILES.iter().map(|file| dir.join(file)).find(|file| file.is_file()).ok_or_else(|| {
-        Error::not_found(format!("{}: it has neither model.onnx nor onnx/model.onnx", dir.display()))
-            .hint("name its ONNX file, if it has another; or download one; or load the model in Python and call `grid.deploy`, which exports it")
+        Error::not_found(format!("{}: it has neither model.onnx nor onnx/model.onnx", dir.display())).hint(
+            "name its ONNX file, if it has another; or download one; or load the model in Python and \
+                 call `grid.deploy`, which exports it",
+        )
     })
 }
 
@@ -68,12 +75,14 @@ impl Pretrained {
     pub(super) fn of_file(file: &Path, model: &[u8], overrides: Overrides) -> Result<Option<Self>> {
         // Loading reports what is wrong with the file.
         let Ok(graph) = Contents::read(model, Format::Onnx, &Limits::default()) else { return Ok(None) };
+
         let has_open_length = |input: &Port| !matches!(input.shape.last(), Some(Dim::Fixed(_)));
         let needs_configuration = graph.inputs.iter().any(|input| {
             input.name == "pixel_values"
                 || (input.name == "input_ids" && has_open_length(input) && overrides.features <= 2)
         });
         let may_read_images = graph.inputs.iter().any(|input| input.shape.len() == 4);
+
         let beside = parent_of(file);
         let dir =
             [beside.to_owned(), beside.join("..")].into_iter().find(|dir| dir.join("config.json").is_file());
@@ -100,6 +109,7 @@ impl Pretrained {
                 "download it too; for a model of tables, name the model file instead of its directory",
             ));
         }
+
         let in_dir = |error: Error| error.within(dir.display());
         let contents = Contents::read(model, Format::Onnx, &Limits::default());
         let graph = contents.map_err(Error::from).map_err(in_dir)?;
@@ -108,6 +118,7 @@ impl Pretrained {
             let sections = Sections { text: None, image: Some(image), outputs: [output] };
             return Ok(Pretrained { sections, tokenizer: None, is_guessed: false });
         }
+
         let (text, output) = text::describe(dir, &config, &graph.outputs, overrides).map_err(in_dir)?;
         let path = dir.join(TOKENIZER);
         let tokenizer = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
@@ -116,7 +127,7 @@ impl Pretrained {
         Ok(Pretrained { sections, tokenizer: Some(tokenizer), is_guessed })
     }
 
-    /// The file that nodes will load.
+    /// Adds the manifest's processing steps to the graph, which gives the file that nodes will load.
     pub(super) fn rewrite(&self, model: &[u8]) -> Result<Option<Vec<u8>>> {
         let tokenizer = |_: &str| Ok(self.tokenizer.clone().unwrap_or_default());
         rewrite(&self.manifest(&[]), model, tokenizer, &Limits::default())
@@ -126,10 +137,10 @@ impl Pretrained {
     /// cells.
     pub(super) fn guess_columns(&self, table: &Table, previous: &[String]) -> Result<Vec<String>> {
         let wanted = self.sections.text.as_ref().map_or(1, |text| text.features.len());
-        let mut texts =
-            Vec::from_iter(table.columns.iter().enumerate().filter(|(_, it)| it.kind() == Kind::Str));
+        let mut texts: Vec<_> =
+            table.columns.iter().enumerate().filter(|(_, column)| column.kind() == Kind::Str).collect();
         if previous.len() == wanted
-            && previous.iter().all(|name| texts.iter().any(|(_, it)| it.name == *name))
+            && previous.iter().all(|name| texts.iter().any(|(_, column)| column.name == *name))
         {
             return Ok(previous.to_vec());
         }
@@ -140,6 +151,8 @@ impl Pretrained {
             ))
             .hint("name them with `--features`; an image is the base64 of its file"));
         }
+
+        // Keep the longest columns, in the order of the file.
         texts.sort_by_key(|(_, column)| Reverse(column.bytes));
         texts.truncate(wanted);
         texts.sort_by_key(|(at, _)| *at);
@@ -168,7 +181,9 @@ impl Pretrained {
         let mut sections = self.sections.clone();
         let of_text = sections.text.iter_mut().flat_map(|text| &mut text.features);
         let features = of_text.chain(sections.image.iter_mut().map(|image| &mut image.feature));
-        features.zip(columns).for_each(|(feature, column)| feature.clone_from(column));
+        for (feature, column) in features.zip(columns) {
+            feature.clone_from(column);
+        }
         sections
     }
 }
@@ -196,7 +211,10 @@ fn unsupported(what: impl std::fmt::Display) -> Error {
 fn logits<'o>(config: &Value, outputs: &'o [String]) -> Option<&'o String> {
     let is_classifier =
         config["architectures"][0].as_str().is_some_and(|name| name.ends_with("Classification"));
-    outputs.iter().find(|name| *name == "logits").or(outputs.first().filter(|_| is_classifier))
+    match outputs.iter().find(|name| *name == "logits") {
+        None if is_classifier => outputs.first(),
+        named => named,
+    }
 }
 
 /// The logits of a classifier, with the activation that transformers' pipelines apply.
@@ -205,12 +223,14 @@ fn classifier(name: &str, config: &Value) -> OutputFile {
         Some(names) => names.iter().map_while(Value::as_str).collect(),
         None => (0_usize..).map_while(|class| config["id2label"][class.to_string()].as_str()).collect(),
     };
+
     let activation = match config["problem_type"].as_str() {
         Some("regression") => None,
         Some("multi_label_classification") => Some(Activation::Sigmoid),
         _ if names.len() == 1 => Some(Activation::Sigmoid),
         _ => Some(Activation::Softmax),
     };
+
     // Labels must differ, but ImageNet has a bird and a machine named `crane`.
     let distinct = |(class, name): (usize, &&str)| match names.iter().filter(|other| *other == name).count() {
         1 => name.to_string(),

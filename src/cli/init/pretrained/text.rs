@@ -1,5 +1,8 @@
-//! The configuration of a model of texts: that of transformers, and of sentence-transformers where it has
-//! one.
+//! Translates the configuration of a downloaded model of texts into the `[text]` section of a manifest.
+//!
+//! The JSON files are those of the Python library transformers, and of sentence-transformers if the model has
+//! them. The model is a classifier, a cross-encoder (which scores a pair of texts), or gives an embedding. A
+//! setting that would change the scores, and that the manifest cannot express, is refused.
 
 use std::path::Path;
 
@@ -10,10 +13,11 @@ use serde_json::Value;
 
 use super::{Overrides, TOKENIZER, classifier, json, logits, number, unsupported};
 
-/// These architectures number their positions from 2.
+/// These architectures number their positions from 2, so they take two tokens fewer than they have positions.
 const OFFSET_POSITIONS: [&str; 4] = ["camembert", "mpnet", "roberta", "xlm-roberta"];
 
-/// `config` is the directory's `config.json`, and `outputs` are those of the graph.
+/// Derives the manifest's `[text]` section and its output. `config` is the directory's `config.json`, and
+/// `outputs` are the names of the graph's outputs.
 pub(super) fn describe(
     dir: &Path,
     config: &Value,
@@ -23,6 +27,7 @@ pub(super) fn describe(
     let encoder = json(dir, "sentence_bert_config.json")?;
     let library = json(dir, "config_sentence_transformers.json")?;
     let tokenizer = json(dir, "tokenizer_config.json")?;
+
     let settings = [
         (encoder["do_lower_case"] == true, "`do_lower_case` of sentence_bert_config.json"),
         (!library["truncate_dim"].is_null(), "`truncate_dim` of config_sentence_transformers.json"),
@@ -31,12 +36,14 @@ pub(super) fn describe(
     if let Some((_, setting)) = settings.into_iter().find(|(is_set, _)| *is_set) {
         return Err(unsupported(setting));
     }
+
     let cross_activation = cross_activation(config, &library)?;
     let mut output = match logits(config, outputs) {
         Some(name) => classifier(name, config),
         None => embedding(dir, outputs)?,
     };
     output.activation = cross_activation.unwrap_or(output.activation);
+
     let texts = match overrides.features {
         0 if cross_activation.is_some() => 2,
         0 if config["id2label"].as_object().is_some_and(|labels| labels.len() == 1)
@@ -49,6 +56,7 @@ pub(super) fn describe(
         named @ (1 | 2) => named,
         _ => return Err(Error::invalid("a model of texts reads one feature, or two for pairs")),
     };
+
     let max_tokens = match overrides.max_tokens.or(number(&encoder["max_seq_length"])) {
         Some(max_tokens) => max_tokens,
         None => longest_input(config, &tokenizer)?,
@@ -63,8 +71,8 @@ pub(super) fn describe(
     Ok((text, output))
 }
 
-/// The activation that a cross-encoder states, which may be none. Each release of sentence-transformers has
-/// stored it elsewhere.
+/// The activation that a cross-encoder states: `None` if nothing is stated, and `Some(None)` for the
+/// identity. Releases of sentence-transformers have stored it in three different places.
 fn cross_activation(config: &Value, library: &Value) -> Result<Option<Option<Activation>>> {
     let stated = [
         &library["activation_fn"],
@@ -91,11 +99,13 @@ fn longest_input(config: &Value, tokenizer: &Value) -> Result<usize> {
     })
 }
 
-/// The steps of `modules.json`. Without that file, sentence-transformers takes the mean.
+/// Describes an embedding output by the steps in `modules.json`. Without that file, sentence-transformers
+/// takes the mean over the tokens.
 fn embedding(dir: &Path, outputs: &[String]) -> Result<OutputFile> {
     let is_tokens = |name: &&String| ["last_hidden_state", "token_embeddings"].contains(&name.as_str());
     let name = outputs.iter().find(is_tokens).or(outputs.first()).cloned().unwrap_or_default();
     let mut output = OutputFile { name, pooling: Some(Pooling::Mean), ..OutputFile::default() };
+
     let modules = json(dir, "modules.json")?;
     for module in modules.as_array().into_iter().flatten() {
         let [kind, path] = ["type", "path"].map(|key| module[key].as_str().unwrap_or_default());
@@ -111,11 +121,13 @@ fn embedding(dir: &Path, outputs: &[String]) -> Result<OutputFile> {
     Ok(output)
 }
 
-/// Older releases have a flag for each mode, newer ones its name.
+/// Reads the pooling mode. Older releases of sentence-transformers store a flag for each mode, newer ones its
+/// name.
 fn pooling(config: &Value, path: &str) -> Result<Pooling> {
     let Some(keys) = config.as_object() else {
         return Err(Error::not_found(format!("it has no {path}/config.json")).hint("download it too"));
     };
+
     let flags = keys.iter().filter(|(_, is_set)| **is_set == true);
     let flags = flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_"));
     match Vec::from_iter(flags.chain(config["pooling_mode"].as_str()))[..] {

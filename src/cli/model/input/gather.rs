@@ -1,4 +1,8 @@
-//! Converts the values of a file to tensor elements.
+//! Converts CSV records and JSON objects to the input tensors of a model, for `model run` and `model verify`.
+//!
+//! A [`Plan`] says which values each input takes. Every value is parsed to a [`Given`], replaced by its code
+//! if it is a category or by a substitute if it is null, and appended to the input's tensor in that tensor's
+//! type.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use embergrid_base::row::{Kind, Scalar};
@@ -40,7 +44,7 @@ impl<'p> Gathering<'p> {
         self.rows
     }
 
-    /// Adds a row of cells.
+    /// Adds a row from a CSV record. `cells` parses its cells in the file's dialect.
     pub(super) fn add_text(&mut self, record: &Record, cells: &Cells) -> Result<()> {
         self.add(&|feature| {
             let cell = record.cell(feature.cell);
@@ -58,7 +62,7 @@ impl<'p> Gathering<'p> {
         })
     }
 
-    /// Adds an object.
+    /// Adds a row from a JSON object.
     pub(super) fn add_json(&mut self, object: &Map<String, Value>) -> Result<()> {
         let alike = |name: &str| object.values().nth(find_feature(name, object.keys().map(String::as_str))?);
         self.add(&|feature| match object.get(&feature.name).or_else(|| alike(&feature.name)) {
@@ -81,7 +85,7 @@ impl<'p> Gathering<'p> {
         })
     }
 
-    /// `value` returns the value of a feature.
+    /// Adds one row, and calls `value` for each of its features.
     fn add(&mut self, value: &dyn Fn(&Feature) -> Result<Given>) -> Result<()> {
         for (input, data) in self.plan.inputs.iter().zip(&mut self.data) {
             for feature in &input.features {
@@ -110,7 +114,7 @@ impl<'p> Gathering<'p> {
     }
 }
 
-/// A value of a file.
+/// A value as the file gives it, before it is converted to the tensor's type.
 #[derive(Debug)]
 enum Given {
     Null,
@@ -180,7 +184,7 @@ impl Given {
         }
     }
 
-    /// `None` for a float, which has several spellings.
+    /// The value as a string; `None` for null, and for a float, which has several spellings.
     fn text(&self) -> Option<String> {
         match self {
             Given::Text(text) => Some(text.clone()),

@@ -1,4 +1,8 @@
-//! Rows of a file as a model's input tensors, a batch at a time.
+//! Reads a CSV, JSONL or NumPy file as the input tensors of a model, a batch at a time.
+//!
+//! `model run` and `model verify` use it to score rows without a cluster. `plan` matches the file's columns
+//! to the model's inputs, and `gather` converts the values. A NumPy array is already a tensor, and needs
+//! neither.
 
 mod gather;
 mod npy;
@@ -56,8 +60,12 @@ fn csv(file: File, local: &Local, dialect: &Dialect, expect: &[String]) -> Resul
     let mut records = Records::open(Box::new(file), dialect)?;
     let cells = dialect.cells()?;
     let expected = expect.iter().map(|name| plan::cell(name, &records.header)).collect::<Result<Vec<_>>>()?;
-    expected.iter().for_each(|at| records.header[*at].clear());
+    // A column without a name is not a feature, so clearing the names hides these columns from the plan.
+    for index in &expected {
+        records.header[*index].clear();
+    }
     let plan = Plan::new(local, Some(&records.header))?;
+
     Ok(batches(plan, move |gathering| {
         let Some(record) = records.next().transpose()? else { return Ok(false) };
         gathering
@@ -82,9 +90,11 @@ fn jsonl(file: File, local: &Local, expect: Vec<String>) -> Result<Batches> {
             if text.trim().is_empty() {
                 continue;
             }
+
             let object: Map<String, Value> = parse_json(text.as_bytes())
                 .map_err(|error| within(Error::invalid(format!("not a JSON object: {error}"))))?;
             gathering.add_json(&object).map_err(within)?;
+
             let value = |name| {
                 object
                     .get(name)
@@ -109,6 +119,7 @@ fn batches(plan: Plan, mut add: impl FnMut(&mut Gathering<'_>) -> Result<bool> +
         Ok(batch) if batch.rows == 0 => None,
         batch => Some(batch),
     });
+
     // Nothing is read past an error.
     let mut failed = false;
     Box::new(batches.take_while(move |batch| !std::mem::replace(&mut failed, batch.is_err())))

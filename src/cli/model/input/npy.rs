@@ -1,4 +1,8 @@
-//! One array in NumPy's file format, versions 1 to 3.
+//! Reads a NumPy `.npy` file (versions 1 to 3) as batches of rows, for running a model locally.
+//!
+//! The file has a magic string, a version, the length of the header, the header as a Python dictionary, and
+//! then the raw elements. Only little-endian arrays in row-major order are accepted, so a batch is a
+//! contiguous run of bytes.
 
 use std::io::{ErrorKind, Read};
 
@@ -17,7 +21,7 @@ struct Header {
     shape: Vec<usize>,
 }
 
-/// The rows of an array (its first dimension), for a model with one input.
+/// Reads an array for a model with one input, in batches of at most `rows` along its first dimension.
 pub(super) fn read<R: Read + 'static>(mut source: R, model: &Model, rows: usize) -> Result<Batches> {
     let [port] = model.inputs() else {
         return Err(Error::invalid(format!(
@@ -26,6 +30,7 @@ pub(super) fn read<R: Read + 'static>(mut source: R, model: &Model, rows: usize)
         ))
         .hint("give the rows as .csv or .jsonl, with the names of the inputs"));
     };
+
     let header = header(&mut source)?;
     if header.dtype != port.dtype {
         return Err(Error::invalid(format!(
@@ -36,15 +41,18 @@ pub(super) fn read<R: Read + 'static>(mut source: R, model: &Model, rows: usize)
         ))
         .hint(format!("save it with .astype(\"{}\")", port.dtype.name())));
     }
+
     let total = header.shape[0];
     let mut done = 0;
     Ok(Box::new(std::iter::from_fn(move || {
-        let some = rows.min(total - done);
-        (some > 0).then(|| {
-            let batch = batch(&mut source, &header, some);
-            done = if batch.is_ok() { done + some } else { total };
-            batch
-        })
+        let batch_rows = rows.min(total - done);
+        if batch_rows == 0 {
+            return None;
+        }
+        let batch = batch(&mut source, &header, batch_rows);
+        // Nothing is read past an error.
+        done = if batch.is_ok() { done + batch_rows } else { total };
+        Some(batch)
     })))
 }
 
@@ -55,6 +63,7 @@ fn batch(source: &mut impl Read, header: &Header, rows: usize) -> Result<Batch> 
         ErrorKind::UnexpectedEof => Error::invalid("the array ends before its last row"),
         _ => Error::invalid(error.to_string()),
     })?;
+
     let mut shape = header.shape.clone();
     shape[0] = rows;
     Ok(Batch {
@@ -77,7 +86,7 @@ fn decode(dtype: DType, bytes: &[u8]) -> Data {
         DType::U16 => Data::U16(bytes.as_chunks().0.iter().copied().map(u16::from_le_bytes).collect()),
         DType::I8 => Data::I8(bytes.iter().map(|byte| *byte as i8).collect()),
         DType::Bool => Data::Bool(bytes.iter().map(|byte| *byte != 0).collect()),
-        // `kind` names no strings.
+        // `dtype` never returns `Str` or `Bytes`.
         DType::U8 | DType::Str | DType::Bytes => Data::U8(bytes.to_vec()),
     }
 }
@@ -89,6 +98,8 @@ fn header(source: &mut impl Read) -> Result<Header> {
     if &start[..6] != b"\x93NUMPY" {
         return Err(Error::invalid("this is not a .npy file").hint("write it with numpy.save"));
     }
+
+    // The header's length takes two bytes in version 1, and four in later versions.
     let len = if start[6] == 1 {
         let mut len = [0; 2];
         source.read_exact(&mut len).map_err(refuse)?;
@@ -101,6 +112,7 @@ fn header(source: &mut impl Read) -> Result<Header> {
     if len > MAX_HEADER_BYTES {
         return Err(Error::invalid(format!("the header has {len} bytes, more than {MAX_HEADER_BYTES}")));
     }
+
     let mut text = vec![0; len];
     source.read_exact(&mut text).map_err(refuse)?;
     parse(&String::from_utf8_lossy(&text))
@@ -113,12 +125,14 @@ fn parse(text: &str) -> Result<Header> {
     if !after("'fortran_order'").ok_or_else(malformed)?.starts_with("False") {
         return Err(Error::invalid("the array is in Fortran order").hint("save numpy.ascontiguousarray(it)"));
     }
+
     let kind = after("'descr'").and_then(|rest| rest.split('\'').nth(1)).ok_or_else(malformed)?;
     let shape =
         after("'shape'").and_then(|rest| rest.strip_prefix('(')?.split_once(')')).ok_or_else(malformed)?.0;
     let sizes = shape.split(',').map(str::trim).filter(|size| !size.is_empty());
     let shape: Vec<usize> =
         sizes.map(str::parse).collect::<std::result::Result<_, _>>().map_err(|_| malformed())?;
+
     let elements = shape.iter().skip(1).try_fold(1_usize, |product, size| product.checked_mul(*size));
     match elements {
         _ if shape.is_empty() => Err(Error::invalid("the array is a single number")

@@ -1,4 +1,8 @@
-//! The mapping from the values of a row to the model's inputs.
+//! Decides which columns of a file fill which inputs of a model that runs locally.
+//!
+//! The plan is made once per file. Columns are matched by the feature names in the model's manifest or in the
+//! model itself. If there are none, a model that takes one matrix gets the columns in the order of the CSV
+//! header.
 
 use embergrid_catalog::{InputSignature, NullPolicy};
 use embergrid_core::binding::Codes;
@@ -40,7 +44,8 @@ pub(super) struct Feature {
 }
 
 impl Plan {
-    /// `header`: the names of a CSV's columns, in order. Unnamed columns are not features.
+    /// Plans for a CSV file with this `header`, or for JSON objects if it is `None`. Unnamed columns are not
+    /// features.
     pub(super) fn new(local: &Local, header: Option<&[String]>) -> Result<Self> {
         let ports = local.model.inputs();
         let by_name = Signature::of(&local.model, local.manifest.as_ref()).and_then(|signature| {
@@ -55,6 +60,7 @@ impl Plan {
             };
             ports.iter().zip(signature.inputs).map(input).collect()
         });
+
         let names: Vec<String> =
             header.into_iter().flatten().filter(|name| !name.is_empty()).cloned().collect();
         let summary = local.model.summary();
@@ -85,13 +91,18 @@ impl Plan {
 fn features(local: &Local, port: &Port, names: &[String], header: Option<&[String]>) -> Result<Vec<Feature>> {
     let feature = |(at, name): (usize, &String)| {
         let categories = local.model.summary().categories.get(at).and_then(Option::as_ref);
-        let cell = header.map_or(Ok(0), |header| cell(name, header))?;
+        let cell = match header {
+            Some(header) => cell(name, header)?,
+            None => 0,
+        };
+        let is_text = match categories {
+            Some(known) => matches!(known.values, CategoryValues::Texts(_)),
+            None => matches!(port.dtype, DType::Str | DType::Bytes),
+        };
         Ok(Feature {
             name: header.map_or(name, |header| &header[cell]).clone(),
             cell,
-            is_text: categories.map_or(matches!(port.dtype, DType::Str | DType::Bytes), |known| {
-                matches!(known.values, CategoryValues::Texts(_))
-            }),
+            is_text,
             codes: categories.map(Codes::new),
         })
     };
